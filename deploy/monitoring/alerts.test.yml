@@ -601,6 +601,33 @@ tests:
                 Each loss left a failed record, which `whisp activation list TRIGGER` shows. "failed" is an event that
                 is too large or undecodable; "gap" is a skipped tick or events that the source no longer had.
 
+  - name: a node counts a gap and drops log lines before its first scrape after an outage
+    interval: 1m
+    input_series:
+      - series: whisp_feed_events_total{job="whisp", instance="a", source="alarms", outcome="gap"}
+        values: 0x4 _x40 1x40
+      - series: whisp_log_dropped_lines_total{job="whisp", instance="a"}
+        values: 0x4 _x40 1x40
+    alert_rule_test:
+      - alertname: WhispFeedEventsLost
+        eval_time: 46m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, source: alarms, outcome: gap }
+            exp_annotations:
+              summary: Events of the source alarms did not fire their trigger (gap)
+              description: >-
+                Each loss left a failed record, which `whisp activation list TRIGGER` shows. "failed" is an event that
+                is too large or undecodable; "gap" is a skipped tick or events that the source no longer had.
+      - { alertname: WhispFeedEventsLost, eval_time: 80m }
+      - alertname: WhispLogDropped
+        eval_time: 46m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: whisp, instance: a }
+            exp_annotations:
+              summary: Node a has dropped lines of its log
+              description: Repair what reads or stores its standard error, such as the journal, or log less with `WHISP_LOG`.
+      - { alertname: WhispLogDropped, eval_time: 80m }
+
   - name: an app is down briefly, and then for a quarter of an hour on two nodes
     interval: 1m
     input_series:

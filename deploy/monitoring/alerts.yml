@@ -360,7 +360,9 @@ groups:
           description: The node keeps retrying. `whisp status` on that node names the loop. Please report the bug.
 
       - alert: WhispLogDropped
-        expr: increase(whisp_log_dropped_lines_total[15m]) > 0
+        expr: >-
+          increase(whisp_log_dropped_lines_total[15m]) > 0
+            or (whisp_log_dropped_lines_total > 0 unless whisp_log_dropped_lines_total offset 15m)
         labels:
           severity: warning
         annotations:
@@ -445,7 +447,12 @@ groups:
             namespace's limits or add capacity.
 
       - alert: WhispFeedEventsLost
-        expr: sum by (job, source, outcome) (increase(whisp_feed_events_total{outcome=~"failed|gap"}[30m])) > 0
+        # A node can count a loss before it is first scraped, and `increase` does not see where a series begins.
+        expr: >-
+          sum by (job, source, outcome) (
+            increase(whisp_feed_events_total{outcome=~"failed|gap"}[30m]) > 0
+              or (whisp_feed_events_total{outcome=~"failed|gap"} > 0 unless whisp_feed_events_total offset 30m)
+          )
         labels:
           severity: warning
         annotations:

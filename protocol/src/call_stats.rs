@@ -4,6 +4,7 @@ mod counts;
 mod histogram;
 mod periods;
 mod query;
+mod refusals;
 mod verdict;
 
 use std::{str::FromStr, sync::Arc};
@@ -15,6 +16,7 @@ pub use self::{
     histogram::TimeHistogram,
     periods::{MINUTE_MS, Period, Resolution},
     query::{CallAnswer, CallQuery, CallSummary, SummaryPage, SummaryQuery},
+    refusals::Refusals,
     verdict::{CallVerdict, is_error},
 };
 use crate::{
@@ -58,10 +60,15 @@ pub enum CallType {
     Composition,
     /// An event that an active rule has dropped, under the name of its trigger. It needs feature level 7.
     Trigger,
+    /// Requests for a web action that were [refused](Refusals), and so are no calls. It needs feature level 7.
+    Refusal,
 }
 
 impl CallType {
     /// In the order of their numbers in stored keys.
+    pub const STORED: [Self; 7] =
+        [Self::Function, Self::Sequence, Self::App, Self::Task, Self::Composition, Self::Trigger, Self::Refusal];
+    /// The types by which a reader can select calls.
     pub const ALL: [Self; 6] =
         [Self::Function, Self::Sequence, Self::App, Self::Task, Self::Composition, Self::Trigger];
 
@@ -73,6 +80,7 @@ impl CallType {
             Self::Task => "task",
             Self::Composition => "composition",
             Self::Trigger => "trigger",
+            Self::Refusal => "refusal",
         }
     }
 

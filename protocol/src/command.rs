@@ -296,6 +296,8 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Accepted`].
     #[doc(hidden)]
     RetireSeries(Arc<crate::call_stats::RetireSeries>),
+    #[doc(hidden)]
+    Delay(Arc<crate::delay::DelayOp>),
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].
@@ -389,6 +391,8 @@ pub enum ShardReply {
     OrderingRefused(Box<crate::ordering::OrderingRefusal>),
     #[doc(hidden)]
     MapRefused(crate::map::MapRefusal),
+    #[doc(hidden)]
+    Delay(crate::delay::DelayReply),
 }
 
 /// The payload of an accepted activation. It refers to the API key by its uuid, and never contains the secret.

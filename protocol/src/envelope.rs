@@ -110,6 +110,9 @@ pub enum Input {
     Map { parameters: Option<SharedParameters>, arguments: String },
     /// The same for an item from feature level 6, whose parameters only its map stores.
     Item { terms: ItemTerms, arguments: String },
+    /// Like [`Self::Own`], for a [delayed call](crate::delay). It holds none of the action's parameters, and the ID of its
+    /// work carries the due time. From feature level 7.
+    Delayed { arguments: Guarded<String>, init_env: Guarded<Vec<(String, String)>> },
 }
 
 /// A value that is encrypted with the data key if it may hold credentials.

@@ -253,6 +253,7 @@ impl ShardOp {
             Self::Cancel(_) => Feature::Cancellation.required_level(),
             Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::V6,
             Self::RetireSeries(_) => FeatureLevel::V7,
+            Self::Delay(_) => crate::delay::LEVEL,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::V3,

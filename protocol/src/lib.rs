@@ -24,6 +24,8 @@ pub mod cluster;
 pub mod codec;
 pub mod command;
 #[doc(hidden)]
+pub mod delay;
+#[doc(hidden)]
 pub mod deployment;
 pub mod document;
 #[doc(hidden)]
@@ -61,6 +63,8 @@ pub mod ordering;
 pub mod peer;
 #[doc(hidden)]
 pub mod purge;
+#[doc(hidden)]
+pub mod request_id;
 pub mod retry;
 #[doc(hidden)]
 pub mod rule_log;

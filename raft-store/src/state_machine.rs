@@ -12,6 +12,7 @@ use openraft::{
     storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
 use protocol::command::{Command, CommandBody, MetaCommand, MetaOp, Reply, ShardOp};
+use protocol::delay::DelayOp;
 use protocol::{command::MetaKey, level::FeatureLevel};
 use rocksdb::WriteBatch;
 
@@ -242,6 +243,10 @@ fn weight(entry: &Entry) -> usize {
                 ShardOp::Purge(_) | ShardOp::Map(_) | ShardOp::ForgetSessions(_) => BRIEF_BYTES + 1,
                 ShardOp::AddCalls(_) | ShardOp::DropBefore { .. } => BRIEF_BYTES + 1,
                 ShardOp::RetireSeries(_) | ShardOp::RaiseLevel(_) => BRIEF_BYTES + 1,
+                ShardOp::Delay(op) => match &**op {
+                    DelayOp::Accept(call) => call.work.len(),
+                    DelayOp::Wake { .. } | DelayOp::Cancel { .. } => BRIEF_BYTES + 1,
+                },
                 _ => 0,
             });
             sizes.sum()

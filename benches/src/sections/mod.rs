@@ -14,6 +14,7 @@ mod checked_deploy;
 pub(crate) mod cluster;
 mod cold;
 mod compute;
+mod delayed;
 mod density;
 mod deploy;
 mod docker;
@@ -174,6 +175,8 @@ pub enum Question {
     Growth,
     /// State writes during 12 MB of records, with three nodes on 10 Mbit/s; runs only if named, as root
     Burst,
+    /// Idle CPU and durable calls while 100,000 delayed calls wait, and how late calls start; runs only if named
+    Delayed,
 }
 
 impl Question {
@@ -299,6 +302,7 @@ impl Question {
             Question::FullNode => full_node::measure(bench, options).await,
             Question::Growth => growth::measure(bench).await,
             Question::Retries => retries::measure(bench).await,
+            Question::Delayed => delayed::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
         }

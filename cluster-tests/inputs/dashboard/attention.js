@@ -46,7 +46,7 @@ require('./harness').run(async (tools) => {
   await submit();
   await listed('Schedules', /^nightly paused 0 5 29 feb \* Europe\/Berlin/);
   await press('Resume nightly');
-  await listed('Schedules', /runs report, next on Feb 29, \d+, 04:00:00/);
+  await listed('Schedules', /runs report, next on Feb 29, \d+, 04:00:00 UTC/);
 
   await putFunction('report', {});
   await press('Run now nightly');

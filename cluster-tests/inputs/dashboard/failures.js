@@ -51,12 +51,9 @@ require('./harness').run(async (tools) => {
   await open('/');
   await listed(
     'Needs attention',
-    /^shop App .* It is down: its server does not start/,
-    /^shop:report Schedule .* Its last run failed/,
-    /^shop App .* Its last rollout failed/,
-    /^charge Function .* 1 background call failed/,
+    /^shop App .* It is down: its server does not start.* shop:report: Its last run failed\. Its last rollout failed/,
+    /^charge Function .* 1 background call failed\. It has 1 dead letter/,
     /^price Function 1 of 1 call of version 0.0.1 failed in the last hour/,
-    /^1 dead letter/,
   );
   await hasRow('Busiest apps', /^shop,down,1,1,100%,/);
   await review('failures');
@@ -66,6 +63,12 @@ require('./harness').run(async (tools) => {
 
   // Five failures open an incident, which the function's page shows too.
   for (let call = 0; call < 5; call++) await api('POST', 'actions/price?blocking=true', {});
+  await putFunction('label', { error: 'no printer' });
+  await api('POST', 'actions/label?blocking=true', {});
+  await until(async () => assert.equal((await api('GET', 'activationstats?name=label')).total.errors, 1));
+  await page.reload();
+  await listed('Needs attention', /^price Function .* Its calls have been failing/, /^shop App/, /^charge Function/);
+  await press('Show all 4');
   await open('/actions/price');
   await page
     .getByRole('alert')

@@ -35,6 +35,9 @@ pub(super) struct Work {
     pub by: usize,
     /// When it was asked for, in milliseconds since the epoch.
     pub asked_ms: u64,
+    /// A delayed call must not start before this time.
+    pub due_ms: Option<u64>,
+    /// For a delayed call, when it was due.
     pub accepted: Instant,
     /// The newest version of its action that was acknowledged before it was asked for. `None`: the node said that it might be
     /// out of date.
@@ -121,6 +124,9 @@ impl Accepted {
                 wrong
                     .violations
                     .push(format!("{id} was accepted for version {used} after {acknowledged} was acknowledged"));
+            }
+            if work.due_ms > record["start"].as_u64() {
+                wrong.violations.push(format!("{id} was delayed until {:?}, and started earlier", work.due_ms));
             }
             let is_lost = record["statusCode"] != work.status;
             if is_lost && let Err(error) = lost_with_its_node(api, &id, hits, work.accepted..*seen) {

@@ -29,6 +29,9 @@ use crate::client::{Api, Reply, rule_activations};
 const ACTION: &str = "work";
 /// One in this many non-blocking requests starts a burst, so that work is often queued when a node is lost.
 const BURST_ODDS: u32 = 20;
+/// One in so many single calls is delayed, by so long.
+const DELAY_ODDS: u32 = 4;
+const DELAY_MS: std::ops::Range<u64> = 0..3000;
 const BURST_SIZE: usize = 40;
 /// Time from one burst to the next, for all clients together. Two nodes need half of it to run a burst. Overlapping
 /// bursts would exceed their capacity, and the run would measure queueing instead of recovery.
@@ -201,7 +204,7 @@ impl Invocations {
                 Ok(reply) if reply.status == 202 => {
                     seen.counts.heard(&reply, during);
                     seen.counts.accepted += 1;
-                    self.accept(&reply, by, asked_ms, acknowledged);
+                    self.accept(&reply, by, asked_ms, acknowledged, None);
                 }
                 other => seen.failed(clients, other, during.peace),
             }
@@ -210,10 +213,12 @@ impl Invocations {
         }
     }
 
-    fn accept(&self, reply: &Reply, by: usize, asked_ms: u64, acknowledged: u64) {
+    fn accept(&self, reply: &Reply, by: usize, asked_ms: u64, acknowledged: u64, delay: Option<Duration>) {
         let is_stale = reply.headers.contains_key("x-whisp-stale");
         let acknowledged = (!is_stale).then_some(acknowledged);
-        let work = Work { by, asked_ms, accepted: Instant::now(), acknowledged, status: 0, record: None };
+        let accepted = Instant::now() + delay.unwrap_or_default();
+        let due_ms = delay.map(|delay| asked_ms + delay.as_millis() as u64);
+        let work = Work { by, asked_ms, due_ms, accepted, acknowledged, status: 0, record: None };
         self.accepted.add(reply.activation_id(), work);
     }
 
@@ -229,9 +234,10 @@ impl Invocations {
                 // A fault can stall the client. The rest of its burst would then overlap with later ones.
                 let deadline = Instant::now() + BURST_INTERVAL / 2;
                 let burst = (0..BURST_SIZE).take_while(|_| clients.go_on() && Instant::now() < deadline);
-                burst.for_each(|_| self.fire_one(clients, by, &slow));
+                burst.for_each(|_| self.fire_one(clients, by, &slow, None));
             } else {
-                self.fire_one(clients, by, &self.arguments(&mut rng));
+                let delay = rng.random_ratio(1, DELAY_ODDS).then(|| Duration::from_millis(rng.random_range(DELAY_MS)));
+                self.fire_one(clients, by, &self.arguments(&mut rng), delay);
             }
             sleep(PAUSE);
         }
@@ -251,18 +257,23 @@ impl Invocations {
         clients.go_on()
     }
 
-    fn fire_one(&self, clients: &Clients, by: usize, arguments: &Value) {
+    fn fire_one(&self, clients: &Clients, by: usize, arguments: &Value, delay: Option<Duration>) {
+        let path = match delay {
+            Some(delay) => format!("/delayed-calls/{ACTION}?delay={}ms", delay.as_millis()),
+            None => format!("/actions/{ACTION}"),
+        };
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         let asked_ms = clock::unix_ms();
-        let (outcome, during) =
-            clients.during(|| clients.apis[by].request("POST", &format!("/actions/{ACTION}"), Some(arguments)));
+        let (outcome, during) = clients.during(|| clients.apis[by].request("POST", &path, Some(arguments)));
         let mut seen = self.seen();
         match outcome {
             Ok(reply) if reply.status == 202 => {
                 seen.counts.heard(&reply, during);
                 seen.counts.accepted += 1;
-                self.accept(&reply, by, asked_ms, acknowledged);
+                self.accept(&reply, by, asked_ms, acknowledged, delay);
             }
+            // A cluster that is being upgraded has no delayed calls.
+            Ok(reply) if delay.is_some() && lacks_delayed_calls(&reply) => {}
             other => seen.failed(clients, other, during.peace),
         }
     }
@@ -277,8 +288,10 @@ impl Invocations {
                     let accepted = Instant::now();
                     for id in accepted_by(&reply, kind, &clients.hurried[by]) {
                         let status = u64::from(kind == flows::Kind::Failing);
-                        self.accepted
-                            .add(id, Work { by, asked_ms, accepted, acknowledged: None, status, record: None });
+                        self.accepted.add(
+                            id,
+                            Work { by, asked_ms, due_ms: None, accepted, acknowledged: None, status, record: None },
+                        );
                     }
                     let counts = &mut self.seen().counts;
                     counts.heard(&reply, during);
@@ -352,4 +365,9 @@ impl Seen {
         *self.counts.failed.entry(status).or_default() += 1;
         self.counts.failed_in_peace += usize::from(peace);
     }
+}
+
+/// Whether the node is of an earlier release, or its cluster is not finalized.
+fn lacks_delayed_calls(reply: &Reply) -> bool {
+    matches!(reply.status, 404 | 405) || reply.status == 400 && reply.text.contains("Delayed calls need")
 }

@@ -123,10 +123,15 @@ impl<'a> Driver<'a> {
         let caller = format!("caller-{}", self.seed);
         let canary = |target: &Target| format!("/canaries/{}", target.path());
         match operation {
-            Operation::Invoke(call, pin) => self.invoke(index, call, *pin, "blocking=false"),
+            Operation::Invoke(call, pin) => self.invoke(index, call, *pin, "actions", "blocking=false"),
+            Operation::InvokeDelayed(call, pin) => {
+                let reply = self.invoke(index, call, *pin, "delayed-calls", "delay=20ms");
+                wait::until(TIMEOUT, "the due time", || self.colleague.get("/delayed-calls").expect(200) == json!([]));
+                reply
+            }
             Operation::InvokeBlocking(call, pin) => {
                 let wait = if model.awaited_outcome(call, *pin).is_some() { TIMEOUT } else { SHORT_WAIT };
-                self.invoke(index, call, *pin, &format!("blocking=true&timeout={}", wait.as_millis()))
+                self.invoke(index, call, *pin, "actions", &format!("blocking=true&timeout={}", wait.as_millis()))
             }
             Operation::Fire(call) => {
                 self.fire(index, call, &self.caller.clone(), &format!("/triggers/{}", trigger(call.target)))
@@ -227,10 +232,10 @@ impl<'a> Driver<'a> {
         done()
     }
 
-    fn invoke(&mut self, index: Index, call: &Call, pin: Option<u32>, query: &str) -> Reply {
+    fn invoke(&mut self, index: Index, call: &Call, pin: Option<u32>, route: &str, query: &str) -> Reply {
         let version = pin.map(|number| format!("&version=0.0.{number}")).unwrap_or_default();
         let (namespace, action) = (self.namespace(call.target), call.target.path());
-        let path = format!("//api/v1/namespaces/{namespace}/actions/{action}?{query}{version}");
+        let path = format!("//api/v1/namespaces/{namespace}/{route}/{action}?{query}{version}");
         let with_key = call.key.map(|key| self.caller.with_header("x-whisp-ordering-key", key));
         let reply = with_key.as_ref().unwrap_or(&self.caller).post(&path, &json!(call.payload(index)));
         self.ids.extend(reply.headers.get("x-openwhisk-activation-id").map(|id| (index, id.clone())));

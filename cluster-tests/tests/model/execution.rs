@@ -153,6 +153,13 @@ impl Execution {
         Self { state: State::Queued(step), is_blocked: true, ..Self::EMPTY }
     }
 
+    /// A delayed call has the policy of its acceptance. All else is decided from its due time on.
+    pub fn delayed(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
+        let retry = entities.resolve(target, choice).expect("an action").definition.retry;
+        let step = Step { enters_flow: target.is_flow(), retry, ..Self::EMPTY.step(target, choice, payload) };
+        Self { state: State::Queued(step), ..Self::EMPTY }
+    }
+
     /// A redrive keeps the policy and a pinned version, and draws the side of a canary again.
     pub fn redrive(entities: &Entities, letter: &DeadLetter) -> Self {
         let mut step = Step { attempt: 1, follows_record: false, ..letter.step.clone() };

@@ -37,7 +37,8 @@ pub fn history(profile: Profile, seed: u64) -> Vec<Operation> {
             candidates.choose_weighted(&mut generator.random, |(weight, _)| *weight).expect("an update");
         let as_caller = Operation::AsCaller(Box::new(operation.clone()));
         let is_callers = generator.random.random_bool(0.3) && generator.model.statuses(&as_caller).is_some();
-        generator.push(if is_callers { as_caller } else { operation.clone() });
+        let operation = if is_callers { as_caller } else { generator.delay_some(operation) };
+        generator.push(operation);
     }
     generator.history
 }
@@ -55,6 +56,14 @@ impl Generator {
         self.model.apply(self.history.len(), &operation, status);
         self.model.work.values_mut().for_each(|work| work.executions.truncate(1));
         self.history.push(operation);
+    }
+
+    /// Delays every third non-blocking call, if the model allows that.
+    fn delay_some(&self, operation: &Operation) -> Operation {
+        let Operation::Invoke(call, pin) = operation else { return operation.clone() };
+        let delayed = Operation::InvokeDelayed(call.clone(), *pin);
+        let is_chosen = self.history.len().is_multiple_of(3) && self.model.statuses(&delayed).is_some();
+        if is_chosen { delayed } else { operation.clone() }
     }
 
     /// Operations with their relative frequencies. The caller drops the impossible ones.

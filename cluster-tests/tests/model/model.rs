@@ -87,6 +87,7 @@ impl Model {
         let needed = match operation {
             Operation::Invoke(..)
             | Operation::InvokeBlocking(..)
+            | Operation::InvokeDelayed(..)
             | Operation::Fire(_)
             | Operation::ReadFeedInSequence => Role::Invoker,
             Operation::Redrive(..) | Operation::AsCaller(_) => Role::Deployer,
@@ -101,6 +102,11 @@ impl Model {
         let admission = |_| self.admission(self.key_of(operation), &[202], &[429]);
         match operation {
             Operation::Invoke(call, pin) => self.invocation(0, call, *pin).map(admission),
+            Operation::InvokeDelayed(call, pin) => {
+                // At a full backlog, it would start whenever other work ends.
+                let has_room = self.admission(None, &[202], &[0]) == [202];
+                self.invocation(0, call, *pin).filter(|_| call.key.is_none() && has_room).map(|_| vec![202])
+            }
             Operation::Fire(call) => self.invocation(0, call, None).map(admission),
             Operation::Event(_) if !self.has_feeds => Some(vec![404]),
             Operation::Event(call) => self.execution(0, call, None).map(admission),
@@ -178,6 +184,14 @@ impl Model {
             _ if matches!(status, 400..500) => {}
             Operation::Invoke(call, pin) => {
                 self.add(index, key, Vec::from_iter(self.invocation(index, call, *pin)));
+            }
+            Operation::InvokeDelayed(call, pin) => {
+                let choice = self.choice(call, *pin).expect("the call is possible");
+                self.add(
+                    index,
+                    key,
+                    vec![Execution::delayed(&self.entities, call.target, choice, call.payload(index))],
+                );
             }
             Operation::InvokeBlocking(call, pin) => {
                 let mut execution = self.invocation(index, call, *pin).expect("the call is possible");
@@ -311,6 +325,17 @@ impl Model {
 
     /// The work that a call creates, if its namespace can make it.
     fn execution(&self, index: Index, call: &Call, pin: Option<u32>) -> Option<Execution> {
+        let choice = self.choice(call, pin)?;
+        let definition = &self.entities.resolve(call.target, choice).ok()?.definition;
+        // A call of a sequence is refused if the caller cannot access the package of a component.
+        let is_forbidden =
+            self.entities.unresolved_components(definition).iter().any(|why| *why != Unresolved::Missing);
+        let accept = if call.key.is_some() { Execution::ordered } else { Execution::invoke };
+        (!is_forbidden).then(|| accept(&self.entities, call.target, choice, call.payload(index)))
+    }
+
+    /// The version that a call asks for, if it can.
+    fn choice(&self, call: &Call, pin: Option<u32>) -> Option<Choice> {
         let choice = match pin {
             None => Choice::Open,
             // Only the action's own namespace can choose a version.
@@ -319,12 +344,7 @@ impl Model {
                 Choice::Pinned(self.entities.action(call.target)?.versions().find(|one| one.number == number)?.revision)
             }
         };
-        let definition = &self.entities.resolve(call.target, choice).ok()?.definition;
-        // A call of a sequence is refused if the caller cannot access the package of a component.
-        let is_forbidden =
-            self.entities.unresolved_components(definition).iter().any(|why| *why != Unresolved::Missing);
-        let accept = if call.key.is_some() { Execution::ordered } else { Execution::invoke };
-        (!is_forbidden).then(|| accept(&self.entities, call.target, choice, call.payload(index)))
+        Some(choice)
     }
 
     /// `with_room` if the backlog and `key` have room, `when_full` if one is full, and both if the model allows either.

@@ -16,6 +16,8 @@ pub enum Operation {
     Invoke(Call, Option<u32>),
     /// A blocking invocation that outlasts its wait. With an ordering key, it may also wait for its result.
     InvokeBlocking(Call, Option<u32>),
+    /// A call with a short delay. The operation lasts until the call is due.
+    InvokeDelayed(Call, Option<u32>),
     /// Fires a trigger whose only rule names the target.
     Fire(Call),
     /// Posts to the webhook of that trigger, without a key. The work belongs to the namespace.

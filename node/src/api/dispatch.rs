@@ -16,8 +16,8 @@ use super::{
     whisp::{
         activation_search, activation_stats, active,
         api_keys::KeyCall,
-        api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, feeds, hosts, incidents,
-        keys, logs,
+        api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, delayed_calls, feeds,
+        hosts, incidents, keys, logs, lookup,
         maps::{self, MapCall},
         ordering_keys, records, restarts, rollout, scales, schedules, secrets, tasks, uploads, usage, versions,
     },
@@ -118,6 +118,9 @@ async fn manage(
         R::CancelActivation => active::cancel(call, namespace, name).await,
         R::RetryActivation => active::retry(call, namespace, name).await,
         R::DeleteRecords => records::delete(call, namespace).await,
+        R::ListDelayedCalls => Box::pin(delayed_calls::list(call, namespace)).await,
+        R::CancelDelayedCalls => Box::pin(delayed_calls::cancel_batch(call, namespace)).await,
+        R::DelayCall => Box::pin(delayed_calls::post(call, entity()?, body)).await,
         R::ListOrderingKeys => ordering_keys::list(call, namespace).await,
         R::ListDeadLetters => dead_letters::list(call, &namespace).await,
         R::PurgeDeadLetters => dead_letters::purge_all(call, &namespace).await,
@@ -142,6 +145,7 @@ async fn manage(
         R::PutAppSchedule => schedules::put(call, entity()?, body).await,
         R::DeleteAppSchedule => schedules::delete(call, entity()?).await,
 
+        R::LookUpId => Box::pin(lookup::get(call, namespace)).await,
         R::SearchActivations => activation_search::get(call, namespace).await,
         R::GetStatistics => Box::pin(activation_stats::get(call, namespace)).await,
         R::ScrapeMetrics => Box::pin(activation_stats::scrape(call, namespace)).await,

@@ -31,10 +31,7 @@ use actix_web::{
 use protocol::{TransactionId, messages};
 use whisp_base::clock;
 use whisp_cluster::raft::{Freshness, PROPOSE_TIMEOUT};
-use whisp_invoke::{
-    lineage::Lineage,
-    telemetry::{Transaction, in_transaction},
-};
+use whisp_invoke::telemetry::{Transaction, in_transaction};
 use whisp_public_api::routes::{ApiRoute, NodeRoute, RouteTable};
 
 pub use self::transport::{framing, metrics::HttpMetrics, serving::Serving};
@@ -101,12 +98,12 @@ async fn answer(
     let visit = request_log::Visit::of(&request, &state);
     let answered = answer_as(transaction.clone(), request, &mut request_body, state, bodies);
     let id = match &span {
-        Some(span) => TransactionId(Lineage::decode(&transaction.0).with_trace(span.context).encode().into()),
+        Some(span) => span.transaction(&transaction),
         None => transaction,
     };
     let mut response = in_transaction(Transaction { id, extra_logging }, answered).await;
-    if let Some(span) = span {
-        span.end(response.status().as_u16());
+    if let Some(mut span) = span {
+        span.set_status(response.status().as_u16());
     }
     abilities.apply(&mut response, open.as_ref());
     respond::name_status(&mut response);

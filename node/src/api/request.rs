@@ -3,6 +3,7 @@
 pub(super) mod body;
 pub(super) mod collections;
 pub(super) mod container_tokens;
+pub(crate) mod delay;
 pub(super) mod encoding;
 pub(super) mod error;
 pub(super) mod extract;

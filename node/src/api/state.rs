@@ -34,6 +34,7 @@ pub(crate) struct Services {
     pub cancellations: super::CancellationMetrics,
     /// `None` without a TLS listener.
     pub certificates: Option<whisp_tls::Certificates>,
+    pub delay_quota: whisp_invoke::DelayQuota,
     pub feeds: whisp_feeds::Feeds,
     pub idempotency: super::Idempotency,
     pub gateway: whisp_gateway::Gateway,

@@ -16,6 +16,7 @@ mod containers;
 pub(crate) mod dashboard;
 pub(crate) mod dead_letters;
 pub(crate) mod defaults;
+mod delayed_calls;
 mod development;
 mod docker;
 mod egress;
@@ -123,6 +124,7 @@ pub(crate) struct NodeConfig {
     pub apps: apps::Apps,
     pub versions: versions::Versions,
     pub dead_letters: DeadLetterSize,
+    pub delayed_calls: protocol::delay::DelayedSize,
     pub maps: whisp_invoke::maps::MapSettings,
     /// `state.max_size`.
     pub max_state_size: ByteSize,
@@ -193,6 +195,7 @@ pub(crate) struct Raw {
     apps: apps::Raw,
     versions: versions::Versions,
     dead_letters: dead_letters::Raw,
+    delayed_calls: delayed_calls::Raw,
     maps: maps::Raw,
     state: state::Raw,
     backups: backups::Raw,
@@ -290,6 +293,7 @@ impl Raw {
             apps: self.apps.checked()?,
             versions: self.versions.checked()?,
             dead_letters: self.dead_letters.checked()?,
+            delayed_calls: self.delayed_calls.checked()?,
             maps: self.maps.checked()?,
             max_state_size: self.state.max_size(),
             backups: self.backups.checked()?,

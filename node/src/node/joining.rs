@@ -231,7 +231,8 @@ pub(super) async fn join(
                     }
                 }
             });
-            task::spawn(recovery::run(groups.clone(), inbox, works.clone()));
+            let backlog_limit = settings.follow(|config| config.activations.backlog);
+            task::spawn(recovery::run_with(groups.clone(), inbox, works.clone(), backlog_limit));
             loops::SHARD_REPLICAS.spawn(runtime, groups.clone(), shard_placement::host);
             task::spawn(departed::clean_up(groups.clone()));
             let prepare = {

@@ -92,6 +92,7 @@ pub(super) fn start(
         idempotency: features.idempotency,
         kv: features.kv,
         maps: features.maps,
+        delay_quota: features.delay_quota,
         prefetcher: features.prefetcher,
         sso: features.sso,
         usage: features.usage,

@@ -1,10 +1,10 @@
 //! Reads of the counts, and their answers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{CallCounts, CallKey, CallType, Callee, MAX_SERIES, Period};
+use super::{CallCounts, CallKey, CallType, Callee, MAX_SERIES, Period, Refusals};
 use crate::entity::SemVer;
 
 /// Each period of a range can have other names.
@@ -38,6 +38,7 @@ impl SummaryQuery {
     /// Whether such calls belong in the sums. Beside its steps, a flow would count the work twice.
     pub fn sums(&self, call_type: CallType) -> bool {
         match call_type {
+            CallType::Refusal => false,
             _ if self.call_type.is_some() => true,
             CallType::Sequence => self.name.is_some(),
             CallType::Composition => false,
@@ -70,7 +71,7 @@ impl CallSummary {
     /// Adds calls that started at `start_ms`. The caller has selected them by name.
     pub fn add(&mut self, query: &SummaryQuery, start_ms: u64, key: CallKey, counts: &CallCounts) {
         let call_type = key.callee.call_type;
-        if query.call_type.is_some_and(|wanted| wanted != call_type) {
+        if call_type != CallType::Refusal && query.call_type.is_some_and(|wanted| wanted != call_type) {
             return;
         }
         if query.sums(call_type) {
@@ -81,6 +82,12 @@ impl CallSummary {
             }
         }
         self.add_callee(key.callee, counts);
+    }
+
+    /// Removes the refused requests from the callees, and returns them by name.
+    pub fn take_refusals(&mut self) -> Vec<(Arc<str>, Refusals)> {
+        let rows = self.callees.extract_if(.., |callee, _| callee.call_type == CallType::Refusal);
+        rows.map(|(callee, counts)| (callee.name, Refusals::of(&counts))).collect()
     }
 
     #[must_use]

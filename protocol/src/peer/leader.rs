@@ -141,6 +141,13 @@ pub enum Query {
     /// Answered with [`Found::Calls`]. From feature level 6.
     #[doc(hidden)]
     Calls { namespace: EntityName, query: CallQuery },
+    /// Answered with [`Found::Delayed`]. From feature level 7.
+    #[doc(hidden)]
+    Delayed(crate::delay::DelayedQuery),
+    /// The number of the unfinished attempt `id`. Answered with [`Found::Count`], which is 0 for work without retries.
+    /// From feature level 7.
+    #[doc(hidden)]
+    Attempt { id: ActivationId },
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -193,6 +200,8 @@ pub enum Found {
     Maps(MapAnswer),
     #[doc(hidden)]
     Calls(CallAnswer),
+    #[doc(hidden)]
+    Delayed(crate::delay::DelayedPage),
 }
 
 impl PeerCall for QueryShard {

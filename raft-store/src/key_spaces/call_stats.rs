@@ -63,5 +63,5 @@ fn write_callee(out: &mut KeyWriter, callee: &Callee) {
 }
 
 fn read_callee(from: &mut KeyReader<'_>) -> Option<Callee> {
-    Some(Callee { name: from.text()?.into(), call_type: *CallType::ALL.get(usize::from(from.u8()?))? })
+    Some(Callee { name: from.text()?.into(), call_type: *CallType::STORED.get(usize::from(from.u8()?))? })
 }

@@ -26,6 +26,7 @@
 //! | `idempotency.rs` | 0x3a–0x3d | |
 //! | `kv.rs` | 0x40–0x47 | |
 //! | `ordering.rs` | 0x50–0x52 | |
+//! | `delayed.rs` | 0x53–0x55 | |
 //! | `incidents.rs` | 0x58–0x5a, 0x78 | |
 //! | `maps.rs` | 0x60–0x6f | |
 //!
@@ -35,6 +36,7 @@ mod accepted;
 mod api_usage;
 mod call_stats;
 mod define;
+mod delayed;
 mod feeds;
 mod idempotency;
 mod incidents;
@@ -52,6 +54,7 @@ pub use accepted::*;
 pub use api_usage::*;
 pub use call_stats::*;
 pub use define::{DAYS, DaySpace, KeySpace, day_prefix};
+pub use delayed::*;
 pub use feeds::*;
 pub use idempotency::*;
 pub use incidents::*;

@@ -5,6 +5,7 @@ pub(crate) mod active;
 pub(crate) mod api_usage;
 pub(crate) mod audit;
 pub(crate) mod call_stats;
+pub(crate) mod delayed;
 pub(crate) mod kv;
 pub(crate) mod maps;
 mod meta;

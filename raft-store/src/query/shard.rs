@@ -13,6 +13,7 @@ use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
     call_stats::{CallAnswer, CallQuery},
     cancel::{Active, ActiveQuery, ActiveState},
+    delay::{DelayedPage, DelayedQuery, DelayedSize},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
     incident::{Incident, IncidentKey, NoticePage, window::CallWindow},
@@ -41,9 +42,9 @@ use crate::{
     },
     error::StoreError,
     key_spaces::{
-        Backlog, CallWindows, CountByHour, CountByName, DAYS, DeferredEvents, FeedStates, Fences, FireInputs,
-        Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, PayloadsByName, RecordValue,
-        Records, UnfinishedSpace, UnfinishedValue, Work, day_prefix, day_space_prefix,
+        Backlog, CallWindows, CountByHour, CountByName, DAYS, DeferredEvents, DelayedQueues, FeedStates, Fences,
+        FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, PayloadsByName,
+        RecordValue, Records, Retries, UnfinishedSpace, UnfinishedValue, Work, day_prefix, day_space_prefix,
     },
     keys::KeyReader,
     store::{Group, Inner},
@@ -392,6 +393,30 @@ impl ShardReader {
     pub fn next_retry_ms(&self) -> Result<Option<u64>, StoreError> {
         let view = self.frozen();
         Ok(super::retries::next_due_ms(&view)?.into_iter().chain(super::maps::next_wake_ms(&view)?).min())
+    }
+
+    /// The number of the unfinished attempt `id`, if it has a retry policy.
+    #[doc(hidden)]
+    pub fn attempt_number(&self, id: &ActivationId) -> Result<Option<u32>, StoreError> {
+        Ok(apply::get::<Retries>(&self.frozen(), id)?.map(|retry| retry.number))
+    }
+
+    /// When the first delayed call is due whose namespace has fewer than `backlog_limit` unfinished activations.
+    #[doc(hidden)]
+    pub fn next_delayed_ms(&self, backlog_limit: u32) -> Result<Option<u64>, StoreError> {
+        super::delayed::next_due_ms(&self.frozen(), backlog_limit)
+    }
+
+    #[doc(hidden)]
+    pub fn delayed_calls(&self, query: &DelayedQuery) -> Result<DelayedPage, StoreError> {
+        super::delayed::page(&self.frozen(), query)
+    }
+
+    /// The namespaces that have delayed calls, with their size.
+    #[doc(hidden)]
+    pub fn delayed_sizes(&self) -> Result<Vec<(EntityName, DelayedSize)>, StoreError> {
+        let queues = apply::entries::<DelayedQueues>(&self.frozen())?;
+        Ok(queues.into_iter().map(|(namespace, queue)| (namespace, queue.size)).collect())
     }
 
     /// One page of a namespace's dead letters.

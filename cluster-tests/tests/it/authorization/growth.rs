@@ -96,6 +96,8 @@ fn lookups() -> Vec<Row> {
         ("GET", "~/activationsearch?cause={oldFire}", Value::Null, owner(200)),
         ("GET", "~/activationsearch?cause={oldFlow}", Value::Null, owner(200)),
         ("GET", "~/active-activations?limit=1", Value::Null, owner(200)),
+        ("GET", "~/delayed-calls?limit=1", Value::Null, owner(200)),
+        ("GET", "~/lookup?id={absentId}", Value::Null, owner(404)),
         ("GET", "~/dead-letters?limit=1", Value::Null, owner(200)),
         ("POST", "~/schedules?name=t0&operation=pause", Value::Null, owner(200)),
         ("GET", "~/audit?limit=1", Value::Null, owner(200)),

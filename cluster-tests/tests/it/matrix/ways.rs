@@ -29,6 +29,7 @@ const CONDUCTOR_CODE: &str = "function main({ $done, ...params }) {
 pub enum Way {
     Blocking,
     NonBlocking,
+    Delayed,
     Ordered,
     Web,
     Gateway,
@@ -47,7 +48,7 @@ pub enum Way {
 
 impl Way {
     /// The slowest come first.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::MapItem,
         Self::Reducer,
         Self::Retry,
@@ -62,6 +63,7 @@ impl Way {
         Self::Web,
         Self::Gateway,
         Self::Blocking,
+        Self::Delayed,
         Self::NonBlocking,
         Self::Ordered,
     ];
@@ -92,7 +94,7 @@ impl Way {
             Self::Blocking | Self::Web | Self::Gateway => ("calls", WORK),
             Self::SequenceStep | Self::ConductorStep => ("calls", FLOW),
             Self::AcceptedSequenceStep | Self::AcceptedConductorStep => ("work", FLOW),
-            Self::NonBlocking | Self::Ordered | Self::Retry | Self::Redrive => ("work", WORK),
+            Self::NonBlocking | Self::Delayed | Self::Ordered | Self::Retry | Self::Redrive => ("work", WORK),
             Self::Fire | Self::Feed | Self::Schedule | Self::MapItem | Self::Reducer => ("work", WORK),
         }
     }
@@ -123,7 +125,7 @@ impl Way {
         };
         match self {
             Self::Blocking | Self::NonBlocking | Self::Ordered | Self::Web | Self::Retry | Self::Redrive => {}
-            Self::MapItem => {}
+            Self::Delayed | Self::MapItem => {}
             Self::Reducer => put(PASS, "function main() { return {}; }", json!({})),
             Self::Gateway => _ = crate::gateway::add(&owner, "/shop", "POST /orders", WORK, "json").expect(200),
             Self::SequenceStep | Self::AcceptedSequenceStep => {
@@ -169,6 +171,11 @@ impl Way {
         match self {
             Self::Blocking => call(&format!("/actions/{WORK}?blocking=true")),
             Self::NonBlocking | Self::Retry | Self::Redrive => call(&format!("/actions/{WORK}")),
+            Self::Delayed => {
+                let accepted = call(&format!("/delayed-calls/{WORK}?delay=100ms"));
+                wait::until(TIMEOUT, "the due time", || tenant.list("/delayed-calls").is_empty());
+                accepted
+            }
             Self::Ordered => {
                 (sender, api.with_header("x-whisp-ordering-key", "a").post(&format!("/actions/{WORK}"), input))
             }

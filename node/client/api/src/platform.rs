@@ -57,6 +57,11 @@ pub fn is_wsk() -> bool {
     is_invoked_as(&program, "wsk") || is_invoked_as(&program, "wskdeploy")
 }
 
+/// Whether a person reads stdout. Scripts, and the users of `wsk`, get the output of `wsk`.
+pub(crate) fn is_interactive() -> bool {
+    std::io::IsTerminal::is_terminal(&std::io::stdout()) && !is_wsk()
+}
+
 /// `path` as a node spells it: with slashes, and without the decomposed accents of the macOS Finder.
 pub fn slashed(path: &Path) -> String {
     let text = path.to_string_lossy().replace(MAIN_SEPARATOR, "/");

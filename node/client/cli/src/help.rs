@@ -42,6 +42,7 @@ const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
             "activation",
             "map",
             "logs",
+            "lookup",
             "stats",
             "package",
             "trigger",

@@ -121,6 +121,8 @@ enum Command {
     /// Start, follow, cancel and rerun maps, which run an action on many inputs
     #[command(subcommand)]
     Map(Box<whisp_client::commands::map::Command>),
+    /// Tell what became of an activation, a fire, a map or a request, by its ID or the code of its error
+    Lookup(Box<whisp_client::commands::lookup::Arguments>),
     /// Show the calls, errors and latency of functions, sequences and apps
     Stats(Box<whisp_client::commands::stats::Arguments>),
     /// Give people and programs their own keys, with a role and a lifetime
@@ -323,6 +325,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
         Command::Key(command) => return exit_as_client(whisp_client::commands::key::run(*command)),
         Command::State(command) => return exit_as_client(whisp_client::commands::state::run(*command)),
         Command::Map(command) => return exit_as_client(whisp_client::commands::map::run(*command)),
+        Command::Lookup(arguments) => return exit_as_client(arguments.run()),
         Command::Stats(arguments) => return exit_as_client(arguments.run()),
         Command::Login(command) => return exit_as_client(command.run()),
         Command::Logout(connection) => return exit_as_client(whisp_client::commands::login::logout(&connection)),

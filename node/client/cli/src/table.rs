@@ -1,7 +1,5 @@
 //! Borderless tables for the terminal.
 
-use comfy_table::{CellAlignment, Table, presets::NOTHING};
-
 /// Aligns `rows` in columns two spaces apart. The columns numbered in `numeric` are aligned to the right.
 pub fn render<const N: usize>(rows: impl IntoIterator<Item = [String; N]>, numeric: &[usize]) -> String {
     render_rows(rows.into_iter().map(Vec::from), numeric)
@@ -9,15 +7,7 @@ pub fn render<const N: usize>(rows: impl IntoIterator<Item = [String; N]>, numer
 
 /// Like [`render`], for a number of columns that varies at run time.
 pub(super) fn render_rows(rows: impl IntoIterator<Item = Vec<String>>, numeric: &[usize]) -> String {
-    let mut table = Table::new();
-    table.load_style(NOTHING).add_rows(rows);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-        if numeric.contains(&column.index) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.trim_fmt() + "\n"
+    whisp_client::commands::table::render_rows(rows.into_iter().collect(), numeric) + "\n"
 }
 
 #[cfg(test)]

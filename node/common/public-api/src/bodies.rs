@@ -10,6 +10,7 @@ pub mod apps;
 pub mod builds;
 pub mod dead_letters;
 pub mod logs;
+pub mod lookup;
 pub mod maps;
 pub mod monitoring;
 pub mod rollouts;

@@ -20,7 +20,7 @@
 //!
 //! The owner queues only ids and reads the payload back from the shard when it schedules the activation.
 
-mod acceptance;
+pub(crate) mod acceptance;
 mod advance;
 mod dispatch;
 mod execution;

@@ -75,6 +75,7 @@ impl From<InvocationError> for InvokeError {
                 let clamp = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
                 Self::BacklogFull { count: clamp(size.count), allowed: clamp(limit.count) }
             }
+            InvocationError::DelayedCallsFull { .. } => Self::NotRecorded(error.to_string()),
             InvocationError::Ordering(refusal) => Self::NotRecorded(refusal.to_string()),
             InvocationError::FinalParameter | InvocationError::Recursion | InvocationError::TooDeep { .. } => {
                 Self::NotRecorded(error.to_string())

@@ -59,6 +59,12 @@ pub enum InvocationError {
         size.count, limit.count, size.bytes, limit.bytes
     )]
     DeadLettersFull { size: protocol::retry::DeadLetterSize, limit: protocol::retry::DeadLetterSize },
+    /// Nothing ran.
+    #[error(
+        "The namespace has too many delayed calls (count: {} of {}, bytes: {} of {}). Cancel some, wait until they start, or ask for a higher `delayed_calls.max_count` or `max_size`.",
+        size.count, limit.count, size.bytes, limit.bytes
+    )]
+    DelayedCallsFull { size: protocol::delay::DelayedSize, limit: protocol::delay::DelayedSize },
     /// Nothing ran, because of the request's idempotency key.
     #[error(transparent)]
     Key(protocol::idempotency::KeyRefusal),

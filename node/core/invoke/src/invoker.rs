@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `blocking`, `flows` | run an action, or a sequence or composition, for a waiting caller |
 //! | `idempotency`, `ordered_calls` | calls with an idempotency key or an ordering key |
+//! | `delayed_calls` | accept, list and cancel calls that start later |
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
 //! | `feed_admission`, `feed_ordering`, `feed_commit` | do the same for a batch of a feed's events, with its position |
 //! | `obsolete`, `restart` | end the containers of old versions, and replace an action's containers on request |
@@ -19,6 +20,7 @@
 mod blocking;
 mod call_counts;
 mod cancel;
+mod delayed_calls;
 mod demand;
 mod feed_admission;
 mod feed_commit;
@@ -73,6 +75,7 @@ use whisp_transport::liveness::Members;
 pub use self::{
     call_counts::CallCountReader,
     cancel::Cancellation,
+    delayed_calls::{DelayQuota, DelayedCalls},
     demand::NodeDemand,
     feed_admission::FeedHost,
     fire::{FireError, Firing},

@@ -26,7 +26,7 @@ use crate::{
     lineage::Lineage,
     stream::{Opened, Sink},
     telemetry::Transaction,
-    web::{HttpOutcome, Responder},
+    web::{self, HttpOutcome, Responder},
 };
 
 /// A validated request to run an action.
@@ -118,6 +118,9 @@ impl Job {
             None => at_deadline.unwrap_or_else(|| responder.respond(&record.response)),
         };
         outcome.annotate(&mut record);
+        if web::is_notable(&record, self.work.received_ms) {
+            web::note_request(&mut record, &self.work);
+        }
         record
     }
 

@@ -11,10 +11,11 @@
 //! | `error` | why an invocation is refused |
 //! | `chunk` | reading from a connection without keeping a buffer |
 //! | `media_type` | the media types of bodies |
-//! | `web` | the rules for the results of web actions |
 //! | `large_payloads` | the budgets for large payloads |
 //! | `call_chain` | the callers of a nested call |
+//! | `trace_origin` | what has triggered a trace, and its `tracestate` |
 //! | `lineage` | the trace and the call chain that work carries |
+//! | `web` | the rules for the results of web actions |
 //! | [`telemetry`] | logging contexts and traces |
 //! | `grants` | the tokens with which containers reach their state |
 //! | `logs` | the output of apps, of idle containers and of running activations |
@@ -100,6 +101,8 @@ pub mod telemetry;
 #[doc(hidden)]
 pub mod throttle;
 #[doc(hidden)]
+pub mod trace_origin;
+#[doc(hidden)]
 pub mod usage;
 #[doc(hidden)]
 pub mod web;
@@ -119,9 +122,9 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        ActionRestarts, CallCountReader, Cancellation, FeedHost, FireError, Firing, MinWarmHealth, NodeDemand,
-        NodePurges, ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome, Setup, has_active_rule,
-        load_check, parameters_json,
+        ActionRestarts, CallCountReader, Cancellation, DelayQuota, DelayedCalls, FeedHost, FireError, Firing,
+        MinWarmHealth, NodeDemand, NodePurges, ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome,
+        Setup, has_active_rule, load_check, parameters_json,
     },
     job::Answered,
 };

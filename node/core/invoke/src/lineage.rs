@@ -13,7 +13,7 @@ use protocol::{
     trace::{self, TraceContext},
 };
 
-use crate::call_chain::CallChain;
+use crate::{call_chain::CallChain, trace_origin::TraceOrigin};
 
 const TIME_SEPARATOR: char = '@';
 const INTERACTIVE_SUFFIX: &str = "-interactive";
@@ -24,6 +24,8 @@ pub struct Lineage<'a> {
     pub id: &'a str,
     pub chain: CallChain,
     pub trace: Option<TraceContext>,
+    /// Its elements follow those of the chain.
+    pub origin: TraceOrigin,
 }
 
 impl<'a> Lineage<'a> {
@@ -35,15 +37,18 @@ impl<'a> Lineage<'a> {
     pub fn decode(text: &'a str) -> Self {
         let (id, trace) = (trace::transaction_id(text), TraceContext::carried_by(text));
         match id.split_once(CHAIN_SEPARATOR) {
-            Some((id, chain)) => Self { id, chain: CallChain::decode(chain), trace },
-            None => Self { id, chain: CallChain::default(), trace },
+            Some((id, chain)) => {
+                Self { id, chain: CallChain::decode(chain), trace, origin: TraceOrigin::decode(chain) }
+            }
+            None => Self { id, chain: CallChain::default(), trace, origin: TraceOrigin::default() },
         }
     }
 
     pub fn encode(&self) -> Cow<'a, str> {
         let mut text = Cow::Borrowed(self.id);
-        if !self.chain.is_empty() {
-            text.to_mut().extend([CHAIN_SEPARATOR, &self.chain.encode()]);
+        let chain = (!self.chain.is_empty()).then(|| self.chain.encode());
+        for (place, element) in chain.into_iter().chain(self.origin.elements()).enumerate() {
+            text.to_mut().extend([if place == 0 { CHAIN_SEPARATOR } else { "." }, &element]);
         }
         match self.trace {
             Some(trace) => trace.appended_to(&text).into(),
@@ -78,6 +83,10 @@ impl<'a> Lineage<'a> {
         Self { trace: Some(trace), ..self }
     }
 
+    pub fn with_origin(self, origin: TraceOrigin) -> Self {
+        Self { origin, ..self }
+    }
+
     /// The lineage of work whose span is a child of the activation `parent`.
     pub(crate) fn below(self, parent: ActivationId) -> Self {
         Self { trace: self.trace.map(|trace| trace.inside(parent)), ..self }
@@ -86,7 +95,12 @@ impl<'a> Lineage<'a> {
     /// The lineage of the requests that the work sends while it runs, as `activation`, until `deadline_ms` at most.
     /// The action gets its trace separately.
     pub(crate) fn inside(self, activation: ActivationId, deadline_ms: u64) -> Self {
-        Self { id: self.id, chain: self.chain.inside(activation, deadline_ms), trace: None }
+        Self {
+            id: self.id,
+            chain: self.chain.inside(activation, deadline_ms),
+            trace: None,
+            origin: TraceOrigin::default(),
+        }
     }
 
     /// The number of watched state changes that have led to the work.

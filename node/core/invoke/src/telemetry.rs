@@ -39,6 +39,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
+use crate::trace_origin::TraceOrigin;
 use crate::{config::LogFormat, lineage::Lineage};
 
 const LOG_TARGET: &str = "node::telemetry";
@@ -133,6 +134,11 @@ pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Trans
 #[doc(hidden)]
 pub fn current_trace() -> Option<TraceContext> {
     TRANSACTION.try_with(|this| Lineage::decode(&this.as_ref()?.id.0).trace).ok().flatten()
+}
+
+/// The origin of the current transaction's trace.
+pub(crate) fn current_origin() -> Option<TraceOrigin> {
+    TRANSACTION.try_with(|this| Some(Lineage::decode(&this.as_ref()?.id.0).origin)).ok().flatten()
 }
 
 fn this_transaction() -> Option<Transaction> {

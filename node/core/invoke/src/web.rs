@@ -6,13 +6,17 @@ use jiff::Timestamp;
 use protocol::{
     Activation, ActivationStatus, RawJson,
     activation::Response,
-    call_stats::{DELIBERATE_STATUS, HTTP_STATUS, WEB_ERROR},
+    call_stats::{DELIBERATE_STATUS, HTTP_STATUS, WEB_ERROR, http_status},
+    command::AcceptedWork,
     entity::Action,
     flow::Flow,
     json::Members,
+    request_id,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+
+use crate::lineage::Lineage;
 
 /// The annotation that selects [`Rules::Strict`]. Only the JSON value `true` counts.
 pub const STRICT: &str = protocol::annotations::WEB_STRICT;
@@ -24,6 +28,9 @@ pub const CONTEXT_ARGUMENTS: [&str; 6] =
 
 /// Tells Whisp's launchers that the action has [`Rules::Strict`].
 pub(crate) const STRICT_VARIABLE: &str = "__WHISP_WEB_STRICT";
+
+/// A web call is slow if this long passes from its arrival to its end.
+const SLOW_REQUEST_MS: u64 = 1000;
 
 /// Why a visitor gets 202.
 pub(crate) const TOO_LATE: &str = "the call had not ended when the request timed out";
@@ -117,6 +124,34 @@ impl HttpOutcome {
             record.response = Response::failure(ActivationStatus::ApplicationError, &text);
         }
     }
+}
+
+/// Lets a visitor's error or complaint lead to `record`: adds the ID, the method and the path of the request `work`.
+pub(crate) fn note_request(record: &mut Activation, work: &AcceptedWork) {
+    let id: &str = request_id::shortened(Lineage::of(work).id);
+    record.annotations.set(request_id::ANNOTATION, RawJson::string(id));
+    let members = Members::parse(&work.arguments).ok();
+    let text = |name: &str| serde_json::from_str::<String>(members.as_ref()?.get(name)?.get()).ok();
+    if let Some(method) = text("__ow_method") {
+        let path: String = text("__ow_path").filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned());
+        let request = json!({ "method": method.to_ascii_uppercase(), "path": request_id::shortened(&path) });
+        record.annotations.set(request_id::WEB_REQUEST, RawJson::from(request));
+    }
+}
+
+/// Undoes [`note_request`].
+pub(crate) fn forget_request(record: &mut Activation) {
+    record.annotations.remove(request_id::ANNOTATION);
+    record.annotations.remove(request_id::WEB_REQUEST);
+}
+
+/// Whether the web call that ended in `record` has failed or was slow. Only those keep their request, which costs a
+/// second look at the arguments and an entry in an index.
+pub(crate) fn is_notable(record: &Activation, received_ms: u64) -> bool {
+    let latency_ms: u64 = record.end_ms.unwrap_or(record.start_ms).saturating_sub(received_ms);
+    record.response.status != ActivationStatus::Success
+        || latency_ms >= SLOW_REQUEST_MS
+        || http_status(record).is_some_and(|status| status >= 400)
 }
 
 /// Marks `record`, of a step or a nested flow in `flow`, if a visitor has called the flow and the record's error is a

@@ -13,6 +13,7 @@ use futures_util::future::try_join_all;
 use protocol::{
     EntityName, Revision, codec,
     command::{Condition, MetaKey, MetaOp, MetaTxn, ShardOp, ShardReply},
+    delay::DelayedSelection,
     entity::Collection,
     level::{Feature, FeatureLevel},
     peer::leader::Which,
@@ -21,7 +22,7 @@ use protocol::{
 use raft_store::MetaReader;
 use whisp_entities::EntityError;
 use whisp_gateway::hosts::{self, HostError};
-use whisp_invoke::activations::deletion::delete_records;
+use whisp_invoke::{DelayedCalls, activations::deletion::delete_records};
 
 use super::{
     containers, markers,
@@ -44,6 +45,12 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
     let (groups, invoker, began) = (&admin.nodes.groups, &admin.nodes.invoker, Instant::now());
     // A map would replace each item that is cancelled.
     while remove_maps(admin, namespace).await? {
+        if began.elapsed() >= WORK_TIME {
+            return Ok(());
+        }
+    }
+    // A delayed call would join the backlog. Its record would be deleted below, so it gets none.
+    while remove_delayed_calls(admin, namespace).await? {
         if began.elapsed() >= WORK_TIME {
             return Ok(());
         }
@@ -105,6 +112,16 @@ async fn remove_maps(admin: &AdminState, namespace: &EntityName) -> Result<bool,
     require_no_user(admin, namespace).await?;
     try_join_all(maps.iter().map(|map| whisp_invoke::maps::purge(groups, map))).await?;
     Ok(!maps.is_empty())
+}
+
+/// Removes a batch of delayed calls, and returns whether there were any.
+async fn remove_delayed_calls(admin: &AdminState, namespace: &EntityName) -> Result<bool, AdminError> {
+    let delayed = DelayedCalls(&admin.nodes.invoker);
+    let ids = delayed.batch(namespace, DelayedSelection::All).await?;
+    require_no_user(admin, namespace).await?;
+    let has_any = !ids.is_empty();
+    delayed.cancel_ids(namespace, ids, false).await?;
+    Ok(has_any)
 }
 
 /// Removes records, state, usage, idempotency keys and apps' logs. The next survey finds what is left.

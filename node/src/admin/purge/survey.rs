@@ -19,7 +19,7 @@ use whisp_base::{clock, task};
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, quotas::WorkerQuota};
 use whisp_gateway::{domains, hosts};
-use whisp_invoke::{MemberAnswer, activations::query::Activations};
+use whisp_invoke::{DelayedCalls, MemberAnswer, activations::query::Activations};
 
 use super::{
     containers,
@@ -166,6 +166,7 @@ impl Survey {
         if groups.has_level(FeatureLevel::V5) {
             self.removable("maps", groups.map_usage(&namespace).await?.maps.into());
         }
+        self.removable("delayed_calls", DelayedCalls(invoker).count(&namespace, None).await?);
         self.removable("dead_letters", invoker.dead_letters().size(&namespace).await?.count);
 
         let records = activations.count(&namespace, Which::default()).await?;

@@ -20,11 +20,11 @@ use whisp_entities::{
     auth::Role,
     resolved::ResolvedAction,
 };
-use whisp_invoke::{Invocation, Invoked};
+use whisp_invoke::{Invocation, Invoked, throttle::Permit};
 use whisp_public_api::bodies::activations::AcceptedActivation;
 
 use crate::api::request::{
-    body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, ordered_calls, respond,
+    body::Body, delay::Delay, error::ApiError, extract::Call, idempotency::KeyedRequest, ordered_calls, respond,
 };
 
 /// Longest wait for a result.
@@ -33,7 +33,21 @@ const MAX_WAIT_MS: u64 = 60_000;
 /// `?blocking=&result=&timeout=`: 200 the record, or only its `result` · 202 accepted, or the wait timed out · 502
 /// action failure · 500 platform failure. These carry the activation id. 400 · 403 · 404 · 409 · 413 · 422 · 429 · 503: the
 /// request failed.
-pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
+pub fn invoke(
+    call: &Call,
+    name: FullyQualifiedName,
+    body: &mut Body,
+) -> impl Future<Output = Result<HttpResponse, ApiError>> {
+    invoke_when(call, name, body, None)
+}
+
+/// Like [`invoke`]. With a `delay`, the call is accepted now and starts later.
+pub(crate) async fn invoke_when(
+    call: &Call,
+    name: FullyQualifiedName,
+    body: &mut Body,
+    delay: Option<&Delay>,
+) -> Result<HttpResponse, ApiError> {
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
@@ -60,6 +74,7 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
     };
     let ordering_key = ordered_calls::key_of(call)?;
     let keyed = KeyedRequest::of(call, "actions", &name, payload)?;
+    let keyed = keyed.map(|keyed| Delay::bind(delay, keyed));
     // The paths of keyed requests are boxed to keep them out of every request's future.
     if let Some(keyed) = &keyed
         && let Some(earlier) = Box::pin(keyed.earlier()).await?
@@ -99,6 +114,12 @@ pub async fn invoke(call: &Call, name: FullyQualifiedName, body: &mut Body) -> R
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     });
+    if let Some(delay) = delay {
+        let bound = Box::pin(delay.accept(call, invocation, keyed.as_ref())).await?;
+        // The call counts towards no concurrency limit while it waits.
+        permit.into_iter().for_each(Permit::release);
+        return Ok(bound.mark(accepted(&bound.id)));
+    }
     let bound = match (ordering_key, &keyed) {
         (None, None) => {
             let response = wanted.render(call, invoker.invoke_admitted(invocation, permit).await?);

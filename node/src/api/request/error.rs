@@ -238,7 +238,9 @@ impl From<whisp_invoke::InvokeError> for ApiError {
 impl From<InvocationError> for ApiError {
     fn from(error: InvocationError) -> Self {
         let code = match &error {
-            InvocationError::BacklogFull { .. } => ErrorCode::TooManyRequests,
+            InvocationError::BacklogFull { .. } | InvocationError::DelayedCallsFull { .. } => {
+                ErrorCode::TooManyRequests
+            }
             InvocationError::DeadLettersFull { .. } | InvocationError::Ordering(_) => ErrorCode::TooManyRequests,
             InvocationError::FinalParameter => ErrorCode::BadRequest,
             InvocationError::Recursion | InvocationError::TooDeep { .. } => {

@@ -90,7 +90,7 @@ impl Call {
     ) -> Result<Self, ApiError> {
         let header = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
         let caller = state.keys.admit(header, || client_address(request), received_ms)?;
-        if !accepts_json(request) && !sets_rule_status(request) {
+        if !accepts_json(request) && !answers_in_text(request) {
             return Err(ApiError::default_of(ErrorCode::NotAcceptable));
         }
         Ok(Self::admitted(request, caller, state, bodies, transaction, received_ms))
@@ -263,10 +263,14 @@ fn accepts_json(request: &HttpRequest) -> bool {
         })
 }
 
-/// Whether this is `POST …/rules/{name}`, which answers in plain text whatever the client accepts.
-fn sets_rule_status(request: &HttpRequest) -> bool {
+/// Whether this is `POST …/rules/{name}` or a scrape, which answer in text whatever the client accepts.
+fn answers_in_text(request: &HttpRequest) -> bool {
     let segments: Vec<&str> = request.uri().path().split('/').collect();
-    request.method() == Method::POST && matches!(segments[..], ["", "api", "v1", "namespaces", _, "rules", _])
+    match segments[..] {
+        ["", "api", "v1", "namespaces", _, "rules", _] => request.method() == Method::POST,
+        ["", "api", "v1", "namespaces", _, "metrics"] => request.method() == Method::GET,
+        _ => false,
+    }
 }
 
 /// The query of a request. Unknown parameters are never looked at.
@@ -457,7 +461,7 @@ mod tests {
     #[test]
     fn only_a_post_to_a_rule_is_exempt_from_accepting_json() {
         let exempt = |request: TestRequest, path: &str| {
-            sets_rule_status(&request.uri(&format!("/api/v1/namespaces/_/{path}")).to_http_request())
+            answers_in_text(&request.uri(&format!("/api/v1/namespaces/_/{path}")).to_http_request())
         };
         assert!(exempt(TestRequest::post(), "rules/r?x=1"));
         assert!(!exempt(TestRequest::get(), "rules/r"));

@@ -110,6 +110,13 @@ impl<'a> KeyedRequest<'a> {
         Ok(Some(Self { call, service, claim }))
     }
 
+    /// Makes `terms` part of the request, so that a repeat with other terms is refused.
+    #[must_use]
+    pub fn with_terms(mut self, terms: &str) -> Self {
+        self.claim.fingerprint = Fingerprint(hash(&[&self.claim.fingerprint.0.to_be_bytes()[..], terms.as_bytes()]));
+        self
+    }
+
     /// Whether `call` has the header, valid or not.
     pub fn has_key(call: &Call) -> bool {
         call.headers().contains_key(KEY)

@@ -101,6 +101,7 @@ pub(crate) fn refuse_elsewhere(call: &Call, route: NamespaceRoute) -> Result<(),
         R::CreateMap | R::UploadMapInputs | R::StartMap | R::RerunMap | R::CancelMap => {
             "To run one input at a time, set 'parallel' to 1."
         }
+        R::DelayCall => "A delayed call cannot be ordered.",
         R::SubmitTask | R::ControlSchedule => "Tasks cannot be ordered.",
         _ => return Ok(()),
     };

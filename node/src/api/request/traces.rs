@@ -1,18 +1,27 @@
 //! Begins the span of a request.
 
-use actix_web::HttpRequest;
-use protocol::TransactionId;
+use actix_web::{HttpMessage, HttpRequest};
 use protocol::trace::TraceContext;
-use whisp_invoke::telemetry::tracer::{RequestSpan, Tracer};
+use protocol::{FullyQualifiedName, TransactionId};
+use whisp_invoke::{
+    lineage::Lineage,
+    telemetry::tracer::{RequestSpan, Tracer},
+    trace_origin::TraceOrigin,
+};
 
 pub(crate) const TRACEPARENT: &str = "traceparent";
+const TRACESTATE: &str = "tracestate";
 
 // What span names consist of. Clients can send any method and path, so the number of names must be bounded.
 const METHODS: [&str; 7] = ["GET", "HEAD", "PUT", "POST", "PATCH", "DELETE", "OPTIONS"];
 const COLLECTIONS: [&str; 7] = ["actions", "packages", "triggers", "rules", "activations", "limits", "usage"];
 
 /// `None` for health checks and scrapes, which would outnumber the useful traces.
-pub(crate) fn begin<'a>(tracer: &'a Tracer, request: &HttpRequest, id: &TransactionId) -> Option<Box<RequestSpan<'a>>> {
+pub(crate) fn begin<'a>(
+    tracer: &'a Tracer,
+    request: &HttpRequest,
+    id: &TransactionId,
+) -> Option<Box<TracedRequest<'a>>> {
     let path = request.uri().path();
     if matches!(path, "/ping" | "/ready" | "/metrics" | "/invokers" | "/invokers/ready" | "/invokers/healthy/count") {
         return None;
@@ -21,7 +30,48 @@ pub(crate) fn begin<'a>(tracer: &'a Tracer, request: &HttpRequest, id: &Transact
     let only = headers.next().filter(|_| headers.next().is_none());
     let caller = only.and_then(|value| TraceContext::from_header(value.to_str().ok()?));
     let method = METHODS.into_iter().find(|method| *method == request.method().as_str()).unwrap_or("_OTHER");
-    Some(Box::new(tracer.request(caller, method, route(path), &id.0)))
+    // A state means nothing without the parent that it came with.
+    let states = request.headers().get_all(TRACESTATE).filter(|_| caller.is_some());
+    let state: Vec<&str> = states.filter_map(|value| value.to_str().ok()).collect();
+    let span = tracer.request(caller, TraceOrigin::of_request(&state.join(",")), method, route(path), &id.0);
+    Some(Box::new(TracedRequest { span, request: request.clone() }))
+}
+
+/// The span of a request that is being answered.
+pub(crate) struct TracedRequest<'a> {
+    span: RequestSpan<'a>,
+    request: HttpRequest,
+}
+
+/// An extension of a request: the app that it is for.
+struct TracedApp(String);
+
+/// Makes the span of `request`, if it has one, name `app`.
+pub(crate) fn name_app(tracer: Option<&Tracer>, request: &HttpRequest, app: &FullyQualifiedName) {
+    if tracer.is_some() {
+        request.extensions_mut().insert(TracedApp(app.to_string()));
+    }
+}
+
+impl TracedRequest<'_> {
+    /// `id` with what the work of this request inherits from its span.
+    pub fn transaction(&self, id: &TransactionId) -> TransactionId {
+        let lineage = Lineage::decode(&id.0).with_trace(self.span.context).with_origin(self.span.origin.clone());
+        TransactionId(lineage.encode().into())
+    }
+
+    pub fn set_status(&mut self, status: u16) {
+        self.span.set_status(status);
+    }
+}
+
+/// A client that disconnects drops the request, and its span names the app too.
+impl Drop for TracedRequest<'_> {
+    fn drop(&mut self) {
+        if let Some(TracedApp(name)) = self.request.extensions().get() {
+            self.span.name_app(name);
+        }
+    }
 }
 
 /// The template of `path`, without anything that a client chose.

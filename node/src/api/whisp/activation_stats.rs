@@ -1,8 +1,10 @@
 //! The statistics of a namespace's calls, as a time series and as OpenMetrics. Not in OpenWhisk.
 
 use std::time::Duration;
+use std::{cmp::Reverse, sync::Arc};
 
 use actix_web::HttpResponse;
+use protocol::call_stats::Refusals;
 use protocol::{
     EntityName, ErrorCode,
     call_stats::{CallType, LEVEL, MAX_SERIES, SummaryQuery},
@@ -21,6 +23,7 @@ use whisp_invoke::{
     },
 };
 use whisp_public_api::bodies::stats::CallStats;
+use whisp_public_api::bodies::stats::RefusedRequests;
 
 use super::exposition;
 use crate::{
@@ -62,6 +65,10 @@ impl ActivationStats {
         }
     }
 
+    pub fn counts(&self) -> &CallCountReader {
+        &self.counts
+    }
+
     async fn acquire_permit(&self, namespace: &EntityName) -> Result<FairPermit<'_>, ApiError> {
         let busy = || ApiError::new(ErrorCode::TooManyRequests, "Too many requests for statistics; try again later.");
         timeout(QUEUE_TIMEOUT, self.permits.acquire(namespace.as_str())).await.ok().ok_or_else(busy)
@@ -82,8 +89,10 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
 
     let _permit = service.acquire_permit(&namespace).await?;
     let mut aggregator = Aggregator::new(range, query.clone(), MAX_RECORDS);
+    let mut refusals: Vec<RefusedRequests> = Vec::new();
     if let Some((first, last)) = periods {
-        let (summary, coverage) = service.counts.summary(&namespace, first, last, &query).await?;
+        let (mut summary, coverage) = service.counts.summary(&namespace, first, last, &query).await?;
+        refusals = describe_refusals(summary.take_refusals(), max_actions);
         aggregator.set_counts(summary, coverage);
     }
     if let Some(which) = aggregator.uncounted() {
@@ -93,7 +102,19 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     let stats = blocking(move || aggregator.finish(&prices, max_actions)).await?;
     let keeps_records = call.state.entities.limits_in_effect(&namespace).store_activations.unwrap_or(true);
     let stores_all_records = *service.stores_all_records && keeps_records;
-    Ok(respond::ok(&CallStats { stores_all_records, ..stats }))
+    Ok(respond::ok(&CallStats { stores_all_records, refusals, ..stats }))
+}
+
+fn describe_refusals(mut rows: Vec<(Arc<str>, Refusals)>, limit: usize) -> Vec<RefusedRequests> {
+    rows.sort_by_key(|(_, refusals)| Reverse(refusals.0.iter().sum::<u64>()));
+    let describe = |(name, refusals): (Arc<str>, Refusals)| {
+        let counts = Refusals::STATUSES.into_iter().zip(refusals.0).filter(|(_, count)| *count > 0);
+        RefusedRequests {
+            name: name.to_string(),
+            statuses: counts.map(|(status, count)| (status.to_string(), count)).collect(),
+        }
+    };
+    rows.into_iter().take(limit).map(describe).collect()
 }
 
 /// `GET …/metrics?format=`: 200 · 400, also until finalize · 403 not the caller's · 429 too many at once · 503.
@@ -107,8 +128,8 @@ pub(crate) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpRes
     let _permit = service.acquire_permit(&namespace).await?;
     let totals = service.counts.totals(&namespace).await?;
     service.counts.retire_deleted(&namespace, &totals).await;
-    let series = totals.into_iter().map(|(callee, counts)| ((Some(namespace.clone()), callee), counts));
-    Ok(format.stream(functions::in_parts(series.collect())))
+    let series = service.counts.with_uncalled(&namespace, totals).await?;
+    Ok(format.stream(functions::in_parts(series)))
 }
 
 struct StatsRequest {

@@ -18,7 +18,7 @@ use protocol::{
     retry::{RetryOp, RetryReply},
 };
 use whisp_base::metrics;
-use whisp_invoke::Cancellation;
+use whisp_invoke::{Cancellation, DelayedCalls};
 use whisp_public_api::bodies::activations::{ActiveActivation, CancelledActivation, CurrentActivation};
 
 use crate::api::{
@@ -30,7 +30,10 @@ use crate::api::{
 const MAX_LISTED: usize = 10_000;
 const ALREADY_ENDED: &str = "The activation has already ended.";
 const NOT_IN_BACKOFF: &str = "The activation is queued or running, so it does not wait for a retry.";
-const UNREACHABLE: &str = "The activation was not found, but may be on a node that did not answer. Try again later.";
+const IS_DELAYED: &str =
+    "The call is delayed, and has not failed. To start it sooner, cancel it and invoke the action again.";
+pub(super) const UNREACHABLE: &str =
+    "The activation was not found, but may be on a node that did not answer. Try again later.";
 
 /// Counts requests to cancel.
 pub(crate) struct CancellationMetrics(Family<[(&'static str, &'static str); 1], Counter>);
@@ -89,10 +92,19 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         return Ok(respond::count("activations", paging.counted(active.len() as u64)));
     }
     let page: &[Active] = active.get(paging.skip..).unwrap_or_default();
+    Ok(respond::ok(&explain(call, &namespace, page).await?))
+}
+
+/// Describes `page` with what each activation waits for.
+pub(super) async fn explain(
+    call: &Call,
+    namespace: &EntityName,
+    page: &[Active],
+) -> Result<Vec<ActiveActivation>, ApiError> {
     let ids: Vec<ActivationId> = page.iter().map(|active| active.current.id).collect();
-    let predecessors = call.state.activations.predecessors(&namespace, ids).await?;
-    let reasons = call.state.invoker.wait_reasons(&namespace).await;
-    let maps = call.state.groups.running_maps(&namespace).await?;
+    let predecessors = call.state.activations.predecessors(namespace, ids).await?;
+    let reasons = call.state.invoker.wait_reasons(namespace).await;
+    let maps = call.state.groups.running_maps(namespace).await?;
     let documents = page.iter().zip(&predecessors).map(|(active, ahead)| {
         let awaits_admission = active.state == ActiveState::Queued && ahead.is_none();
         let wait_reason = reasons.of_activation(&active.current.name).filter(|_| awaits_admission);
@@ -100,10 +112,10 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         ActiveActivation {
             wait_reason: wait_reason.map(str::to_owned),
             map: map.map(|id| id.to_string()),
-            ..describe(&namespace, active, ahead.as_ref())
+            ..describe(namespace, active, ahead.as_ref())
         }
     });
-    Ok(respond::ok(&documents.collect::<Vec<_>>()))
+    Ok(documents.collect())
 }
 
 /// `POST …/activations/{id}/retry`: 202 its backoff has ended · 400 no id, or below feature level 5 · 403 · 404 · 409 it is
@@ -113,6 +125,9 @@ pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpR
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
     let groups = &call.state.groups;
     groups.require_level(FeatureLevel::V5, "Early retries need")?;
+    if DelayedCalls(&call.state.invoker).get(&namespace, id).await?.is_some() {
+        return Err(ApiError::new(ErrorCode::Conflict, IS_DELAYED));
+    }
     let attempt = match call.state.invoker.find_active(&namespace, id).await? {
         Ok(active) => active.current.id,
         Err(Cancellation::NotFound) => return Err(ApiError::missing()),
@@ -136,7 +151,12 @@ pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<Http
     let answer = |status, id: ActivationId, confirmed| {
         Ok(respond::json(status, &CancelledActivation { activation_id: id.to_string(), confirmed }))
     };
-    let (outcome, response) = match call.state.invoker.cancel(&namespace, id).await? {
+    // A delayed call that becomes due meanwhile is found among the active work.
+    let cancellation = match DelayedCalls(&call.state.invoker).cancel(&namespace, id).await? {
+        true => Cancellation::Confirmed(id),
+        false => call.state.invoker.cancel(&namespace, id).await?,
+    };
+    let (outcome, response) = match cancellation {
         Cancellation::Confirmed(id) => ("cancelled", answer(StatusCode::OK, id, true)),
         Cancellation::Requested(id) => ("requested", answer(StatusCode::ACCEPTED, id, false)),
         Cancellation::TooLate => ("too_late", Err(ApiError::new(ErrorCode::Conflict, ALREADY_ENDED))),

@@ -142,7 +142,10 @@ mod tests {
     fn the_parts_of_a_scrape_have_each_family_once_and_every_function() {
         let series = |number| {
             let callee = Callee { name: format!("f{number}").into(), call_type: CallType::Function };
-            ((None, callee), CallCounts { errors: number, ..CallCounts::default() })
+            whisp_invoke::usage::FunctionSeries::new(
+                (None, callee),
+                CallCounts { errors: number, ..CallCounts::default() },
+            )
         };
         for (format, count) in [(Format::OpenMetrics, 0), (Format::OpenMetrics, 40), (Format::Classic, 40)] {
             let parts = format.join(metrics::functions::in_parts((0..count).map(series).collect()));

@@ -62,6 +62,7 @@ pub(super) const LIVE: &[AdoptableKey] = &[
     field!("apps.max_body", apps.max_body),
     field!("cluster.evict_after", cluster.evict_after),
     field!("dead_letters.max_count", dead_letters.count),
+    field!("delayed_calls.max_count", delayed_calls.count),
     field!("feeds.max_per_namespace", feeds.max_per_namespace),
     field!("feeds.max_streams_per_namespace", feeds.max_streams_per_namespace),
     field!("gateway.max_apis", gateway.max_apis),
@@ -89,6 +90,11 @@ pub(super) const LIVE: &[AdoptableKey] = &[
         name: "dead_letters.max_size",
         get: |config| ByteSize(config.dead_letters.bytes).show(),
         set: |config, text| ByteSize::read(text).map(|size| config.dead_letters.bytes = size.bytes()),
+    },
+    AdoptableKey {
+        name: "delayed_calls.max_size",
+        get: |config| ByteSize(config.delayed_calls.bytes).show(),
+        set: |config, text| ByteSize::read(text).map(|size| config.delayed_calls.bytes = size.bytes()),
     },
     AdoptableKey {
         name: CURRENT_KEY,

@@ -82,6 +82,7 @@ fn a_node_without_a_file_gets_every_adoptable_value() {
         cluster.evict_after = '1500ms'
         containers.denied_networks = ['10.0.0.0/8']
         dead_letters = { max_count = 2, max_size = '3MB' }
+        delayed_calls = { max_count = 22, max_size = '23MB' }
         feeds = { max_per_namespace = 4, max_streams_per_namespace = 3 }
         gateway.max_apis = 5
         http = { apps_domain = 'apps.test', public_url = 'https://fn.test' }

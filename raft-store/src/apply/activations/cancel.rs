@@ -39,35 +39,45 @@ pub fn cancel(state: &mut impl State, now_ms: u64, op: &Cancel, batch: &mut Batc
     };
     let enclosing = accepted::remove(state, &op.id, &unfinished, batch)?;
     for record in [Activation { duration_ms: None, ..record }].into_iter().chain(enclosing) {
-        let id = record.activation_id;
-        batch.forget(&id);
-        let record = Arc::new(cancelled(record, now_ms, ran_ms));
-        let outcome = FinalOutcome { record: &record, enclosing: &[], is_stored: op.store };
-        match ItemEnd::of(state, &outcome, None)? {
-            Some(end) => batch.ended_items.push(end),
-            None => maps::track_reducer(state, &outcome)?,
-        }
-        if records::has_ended(state, &id)? {
-            continue;
-        }
-        // A rollout or a client waits for the outcome of a task.
-        if op.store || Task::of(&record).is_some() {
-            records::store(state, record, 0, None)?;
-        } else {
-            apply::put::<Ended>(state, &(id.day(), id), &());
-            idempotency::keep_result(state, &record)?;
-            // The item of a cancelled map may be running, and then its node counts it.
-            if record.cause.is_none() {
-                super::call_stats::count(state, &record)?;
-            }
-        }
-        batch.changes.push(ShardChange::Finished(id));
+        end(state, cancelled(record, now_ms, ran_ms), op.store, batch)?;
     }
     Ok(ShardReply::Finished)
 }
 
+/// Ends an activation with its [`cancelled`] record. `store` is false if the namespace stores no records.
+pub(super) fn end(
+    state: &mut impl State,
+    record: Activation,
+    store: bool,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    let (id, record) = (record.activation_id, Arc::new(record));
+    batch.forget(&id);
+    let outcome = FinalOutcome { record: &record, enclosing: &[], is_stored: store };
+    match ItemEnd::of(state, &outcome, None)? {
+        Some(end) => batch.ended_items.push(end),
+        None => maps::track_reducer(state, &outcome)?,
+    }
+    if records::has_ended(state, &id)? {
+        return Ok(());
+    }
+    // A rollout or a client waits for the outcome of a task.
+    if store || Task::of(&record).is_some() {
+        records::store(state, record, 0, None)?;
+    } else {
+        apply::put::<Ended>(state, &(id.day(), id), &());
+        idempotency::keep_result(state, &record)?;
+        // The item of a cancelled map may be running, and then its node counts it.
+        if record.cause.is_none() {
+            super::call_stats::count(state, &record)?;
+        }
+    }
+    batch.changes.push(ShardChange::Finished(id));
+    Ok(())
+}
+
 /// `record`, cancelled at `now_ms` after its last step had run for `ran_ms`.
-fn cancelled(mut record: Activation, now_ms: u64, ran_ms: u64) -> Activation {
+pub(super) fn cancelled(mut record: Activation, now_ms: u64, ran_ms: u64) -> Activation {
     record.annotations.set(cancel::ANNOTATION, true);
     Activation {
         end_ms: Some(now_ms.max(record.start_ms)),

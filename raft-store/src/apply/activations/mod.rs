@@ -7,6 +7,7 @@ mod call_stats;
 mod call_windows;
 mod cancel;
 pub(crate) mod dead_letters;
+pub(crate) mod delayed;
 mod departed;
 mod disputed;
 pub(crate) mod feeds;
@@ -93,7 +94,7 @@ pub struct Batch {
     /// The feeds whose change logs grew.
     pub(crate) appended: Vec<FeedId>,
     pub(crate) unblocked: Vec<UnblockedWork>,
-    /// Whether a map has begun to wait for a time.
+    /// Whether a map or a delayed call has begun to wait for a time.
     pub(crate) has_new_timer: bool,
     /// The records that were deleted before their expiry.
     pub(crate) deleted_records: Vec<ActivationId>,
@@ -240,6 +241,7 @@ fn apply_checked(
         ShardOp::RetireSeries(op) => idle_series::retire(state, now_ms, op),
         ShardOp::Advance(advance) => steps::advance(state, now_ms, advance, batch),
         ShardOp::Retry(op) => retries::apply(state, now_ms, op, batch),
+        ShardOp::Delay(op) => delayed::apply(state, now_ms, op, batch),
         ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),
         ShardOp::Keyed(keyed) => idempotency::accept(state, now_ms, keyed, batch),
         ShardOp::Withdraw { id, .. } => idempotency::withdraw(state, id, batch),
@@ -285,7 +287,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),
         ShardOp::ExpireKeys | ShardOp::Cancel(_) | ShardOp::Purge(_) | ShardOp::Kv(_) => None,
-        ShardOp::ForgetSessions(_) | ShardOp::RetireSeries(_) => None,
+        ShardOp::ForgetSessions(_) | ShardOp::RetireSeries(_) | ShardOp::Delay(_) => None,
         ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Map(_) | ShardOp::Retry(_) => None,
         ShardOp::Start { session, .. }
         | ShardOp::Assign { session, .. }

@@ -7,7 +7,7 @@ use protocol::{
     purge::{PurgeOp, Remainder},
 };
 
-use super::{Batch, buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, output_sizes, tasks};
+use super::{Batch, buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, output_sizes, records};
 use crate::{
     apply::{self, ReadState, State, after_prefix, count_down, first_key, has_prefix},
     error::StoreError,
@@ -60,7 +60,7 @@ fn delete_record(
     let by_start = (day, namespace.clone(), start_ms, id);
     let Some(summary) = find_summary(state, &by_start)? else { return Ok(()) };
     buckets::remove::<ByStart>(state, |start_ms, id| (day, namespace.clone(), start_ms, id), start_ms, id)?;
-    for name in std::iter::once(summary.filter_name.clone()).chain(tasks::filter_names(&summary)) {
+    for name in records::index_names(&summary, super::level(state)?) {
         let by_name = |start_ms, id| (day, namespace.clone(), name.clone(), start_ms, id);
         buckets::remove::<ByName>(state, by_name, start_ms, id)?;
     }

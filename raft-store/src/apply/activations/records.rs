@@ -10,6 +10,7 @@ use protocol::{
     dropped_output,
     entity::{Parameters, SemVer},
     level::FeatureLevel,
+    request_id,
 };
 use serde::Serialize;
 
@@ -116,7 +117,7 @@ pub fn store(
     } else if !(is_compact && buckets::add::<ByStart>(state, by_start, start_ms, id)?) {
         apply::put_as::<ByStart>(state, &by_start(start_ms, id), &());
     }
-    for name in once(name.clone()).chain(tasks::filter_names(&record)) {
+    for name in index_names(&record, level) {
         let by_name = |start_ms, id| (day, namespace.clone(), name.clone(), start_ms, id);
         if !(is_short && is_compact && buckets::add::<ByName>(state, by_name, start_ms, id)?) {
             apply::put::<ByName>(state, &by_name(start_ms, id), &());
@@ -128,6 +129,12 @@ pub fn store(
     let encode = if is_compact { codec::encode_compact::<RecordValue> } else { codec::encode::<RecordValue> };
     state.put(Records::key(&(day, id)), encode(&RecordValue { record, log_parts, session }));
     Ok(())
+}
+
+/// The names under which [`ByName`] lists `record` in a shard of `level`.
+pub fn index_names(record: &Activation, level: FeatureLevel) -> impl Iterator<Item = Arc<str>> {
+    let of_request = request_id::filter_name_of(record).filter(|_| level >= request_id::LEVEL);
+    once(Arc::clone(&record.filter_name)).chain(tasks::filter_names(record)).chain(of_request)
 }
 
 fn has_short_output(record: &Activation) -> bool {

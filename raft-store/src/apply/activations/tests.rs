@@ -3,6 +3,7 @@
 mod api_usage;
 mod call_stats;
 mod cancel;
+mod delayed;
 mod departed;
 mod disputed;
 mod feeds;

@@ -38,6 +38,11 @@ mod slow {
     }
 
     #[test]
+    fn the_search_leads_from_any_id_to_its_job_or_request() {
+        run("lookup.js");
+    }
+
+    #[test]
     fn no_link_is_dead() {
         run("links.js");
     }

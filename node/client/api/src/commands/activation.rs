@@ -1,11 +1,13 @@
-//! `activation list|get|logs|result|poll|active|cancel|retry|delete`.
+//! `activation list|get|logs|result|poll|active|delayed|cancel|retry|delete`.
 
 mod active;
 mod cancel;
+pub(crate) mod delayed;
 #[doc(hidden)]
 pub mod delete;
 pub(crate) mod exception;
 pub(crate) mod fire;
+mod job_notes;
 mod ordering_keys;
 pub(crate) mod record;
 mod retry;
@@ -60,12 +62,14 @@ pub enum Command {
     Poll(Poll),
     /// List queued and running activations or their ordering keys, the oldest first
     Active(active::Active),
-    /// Cancel a queued or running activation, or all of an action
+    /// Cancel a delayed, queued or running activation, or all of an action
     Cancel(cancel::Cancel),
     /// Start the next attempt of a failed activation now, instead of after its backoff
     Retry(retry::Retry),
     /// Delete records with their logs before they expire, which frees their disk space
     Delete(delete::Delete),
+    /// List the delayed calls that wait for their time, the earliest first
+    Delayed(delayed::Delayed),
 }
 
 #[derive(Debug, clap::Args)]
@@ -96,12 +100,15 @@ pub struct List {
 
 #[derive(Debug, clap::Args)]
 pub struct Which {
-    /// ID of the activation
+    /// ID of the activation, or of the request that it has answered
     #[arg(required_unless_present = "last")]
     id: Option<String>,
     /// Use the activation that started last, in place of an ID
     #[arg(short, long)]
     last: bool,
+    /// Wait until the job has ended, and use its last attempt
+    #[arg(short, long)]
+    wait: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -150,6 +157,7 @@ pub fn run(command: Command) -> Result<(), Error> {
         }
         Command::Poll(poll) => poll.run(),
         Command::Active(active) => active.run(),
+        Command::Delayed(delayed) => delayed.run(),
         Command::Cancel(cancel) => cancel.run(),
         Command::Retry(retry) => retry.run(),
         Command::Delete(delete) => delete.run(),
@@ -303,18 +311,8 @@ impl Which {
             // The request would go to the listing instead.
             return Err(Error::Failed(format!("'{id}' is not an activation ID; see `whisp activation list`")));
         }
-        Activation::fetch(client, &id).map_err(|mut error| {
-            if let Error::Api(error @ crate::ApiError { status: 404, .. }) = &mut error {
-                error.hint = Some(match super::map::items::map_of(client, &id) {
-                    Some(map) if map == id => format!("this is the ID of a map; see `whisp map status {map}`"),
-                    Some(map) => format!(
-                        "it is an item of a map, and only some that fail have records; see `whisp map status {map}`"
-                    ),
-                    None => "it may still be running; `whisp activation active` lists the unfinished ones".to_owned(),
-                });
-            }
-            error.context(format!("Unable to get {part}activation '{id}'"))
-        })
+        let record = if self.wait { job_notes::await_outcome(client, &id) } else { job_notes::fetch(client, &id) };
+        record.map_err(|error| error.context(format!("Unable to get {part}activation '{id}'")))
     }
 }
 

@@ -6,6 +6,7 @@ mod follower;
 mod line;
 mod live;
 mod search;
+mod stack_trace;
 mod window;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -115,8 +116,15 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
         live.print(activation)?;
         if shows_steps { steps::print_failure(&client, activation) } else { Ok(()) }
     };
+    // The lines of apps are fetched first, and printed between the records in the order of time.
+    let mut shows_live = asks_for_live || !options.connection.json;
+    let mut of_live: Result<(), Error> =
+        if shows_live { options.hold_first(&mut live, &client, period.clone()) } else { Ok(()) };
     let mut print = |activation: &Activation| {
         count += 1;
+        if of_live.is_ok() {
+            of_live = live.print_until(&client, activation.start);
+        }
         show(&mut live, activation)
     };
     let mut follower = match options.since {
@@ -130,16 +138,15 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
         None => follower::visit_newest(&client, name, &period, limit, &mut print)?,
     }
 
-    let mut shows_live = asks_for_live || !options.connection.json;
-    match shows_live.then(|| options.print_first(&mut live, &client, period)) {
-        Some(Err(error)) if error.is_not_found() && !asks_for_live => {
+    match of_live.and_then(|()| live.print_until(&client, u64::MAX)) {
+        Err(error) if error.is_not_found() && !asks_for_live => {
             shows_live = false;
             if options.follow {
                 output::warning("this host shows the logs of an activation only when it ends");
             }
         }
-        Some(Err(error)) => return Err(explain(error, SHOW_LIVE)),
-        _ => {}
+        Err(error) => return Err(explain(error, SHOW_LIVE)),
+        Ok(()) => {}
     }
     if let Some(name) = name.filter(|_| count + live.count == 0) {
         suggest::warn_of_filter(&client, name);
@@ -218,23 +225,24 @@ impl Options {
         }
         let period = self.period()?;
         let mut live = self.live_logs(selection.clone());
-        self.print_first(&mut live, client, period).map_err(|error| explain(error, SHOW_LIVE))?;
+        let held = self.hold_first(&mut live, client, period);
+        held.and_then(|()| live.print_until(client, u64::MAX)).map_err(|error| explain(error, SHOW_LIVE))?;
         if self.follow {
             return follower::repeat(None, || poll_again(&mut live, client));
         }
         self.report_if_none(live.count, "log lines", selection.name.as_deref())
     }
 
-    /// Prints the lines that exist already and are not in records.
-    fn print_first(&self, live: &mut LiveLogs, client: &Client, period: Range) -> Result<(), Error> {
+    /// Fetches the first of the lines that exist already and are not in records.
+    fn hold_first(&self, live: &mut LiveLogs, client: &Client, period: Range) -> Result<(), Error> {
         match self.until {
-            Some(_) => live.print_period(client, period, self.limit(usize::MAX)),
-            None => live.poll(client),
+            Some(_) => live.hold_period(client, period, self.limit(usize::MAX)),
+            None => live.hold_page(client),
         }
     }
 
     fn live_logs(&self, selection: Selection) -> LiveLogs {
-        let tail = Start::Tail(self.tail.unwrap_or(DEFAULT_TAIL).min(live::MAX_TAIL));
+        let tail = self.tail.map_or(Start::WholeTail(DEFAULT_TAIL), |tail| Start::Tail(tail.min(live::MAX_TAIL)));
         LiveLogs::new(selection, self.since.map_or(tail, Start::Since), self.format())
     }
 

@@ -20,6 +20,8 @@ mod listing;
 pub mod login;
 pub mod logs;
 #[doc(hidden)]
+pub mod lookup;
+#[doc(hidden)]
 pub mod map;
 mod namespace;
 mod package;

@@ -3,6 +3,7 @@
 mod detail;
 mod document;
 mod overview;
+mod refusals;
 #[cfg(test)]
 mod tests;
 
@@ -62,6 +63,7 @@ impl Arguments {
             None => overview::paragraphs(&stats, self.limit, &period),
         };
         paragraphs.extend(other_types);
+        paragraphs.extend(refusals::paragraph(&stats));
         paragraphs.extend(document::caveats(&stats));
         output::line(&paragraphs.join("\n\n"))
     }

@@ -1,18 +1,14 @@
 //! The client's tables.
 
-use std::io::{self, IsTerminal};
+mod fit;
 
-use comfy_table::{Table, presets::NOTHING};
+use comfy_table::{CellAlignment, ColumnConstraint, Table, presets::NOTHING};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{activation::time, property::program};
-use crate::{Error, output};
-
-/// Whether a person reads stdout. Scripts, and the users of `wsk`, get the output of `wsk`.
-pub(super) fn is_interactive() -> bool {
-    io::stdout().is_terminal() && program() != "wsk"
-}
+use super::activation::time;
+pub(super) use crate::platform::is_interactive;
+use crate::{Error, output, platform};
 
 /// `value` as text that is safe for a terminal. An absent one is a dash.
 pub fn cell<T: Serialize + ?Sized>(value: &T) -> String {
@@ -32,10 +28,29 @@ pub fn print_table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> 
 }
 
 pub(super) fn render(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let header: Vec<String> = header.iter().map(|text| (*text).to_owned()).collect();
+    render_rows([header].into_iter().chain(rows).collect(), &[])
+}
+
+/// Aligns `rows`, of which the first is the header, in columns two spaces apart. The columns numbered in `numeric` are
+/// aligned to the right. A terminal gets as many columns as fit, and a last line that names the others.
+pub fn render_rows(mut rows: Vec<Vec<String>>, numeric: &[usize]) -> String {
+    let width: Option<usize> = platform::terminal_width().filter(|_| is_interactive());
+    let hidden: Vec<usize> = width.map(|width| fit::to_width(&mut rows, width)).unwrap_or_default();
+    let names: Vec<String> = hidden.iter().map(|column| rows[0][*column].clone()).collect();
     let mut table = Table::new();
-    table.load_style(NOTHING).add_row(header.to_vec()).add_rows(rows);
+    table.load_style(NOTHING).add_rows(rows);
     for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
+        column.set_padding((0, fit::GAP as u16));
+        if numeric.contains(&column.index) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+        if hidden.contains(&column.index) {
+            column.set_constraint(ColumnConstraint::Hidden);
+        }
     }
-    table.trim_fmt()
+    match width.filter(|_| !names.is_empty()) {
+        Some(width) => format!("{}\n{}", table.trim_fmt(), fit::note(&names, width)),
+        None => table.trim_fmt(),
+    }
 }

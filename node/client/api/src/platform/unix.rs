@@ -46,6 +46,11 @@ pub fn enable_colours() -> bool {
     true
 }
 
+/// The number of columns of the terminal that stdout is.
+pub(crate) fn terminal_width() -> Option<usize> {
+    rustix::termios::tcgetwinsize(io::stdout()).ok().map(|size| usize::from(size.ws_col)).filter(|width| *width > 0)
+}
+
 /// Whether bytes are waiting on standard input. They stay unread.
 pub fn has_pending_input() -> bool {
     rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|bytes| bytes > 0)

@@ -12,7 +12,10 @@ use std::{
 
 use jiff::tz::TimeZone;
 use windows_sys::Win32::System::{
-    Console::{FlushConsoleInputBuffer, GetConsoleMode, INPUT_RECORD, KEY_EVENT, PeekConsoleInputW, SetConsoleMode},
+    Console::{
+        CONSOLE_SCREEN_BUFFER_INFO, FlushConsoleInputBuffer, GetConsoleMode, GetConsoleScreenBufferInfo, INPUT_RECORD,
+        KEY_EVENT, PeekConsoleInputW, SetConsoleMode,
+    },
     Pipes::PeekNamedPipe,
 };
 
@@ -58,6 +61,14 @@ pub fn enable_colours() -> bool {
     static IS_ENABLED: LazyLock<bool> =
         LazyLock::new(|| anstyle_query::windows::enable_ansi_colors() == Some(true) || env::var_os("TERM").is_some());
     *IS_ENABLED
+}
+
+/// The number of columns of the console that stdout is.
+pub(crate) fn terminal_width() -> Option<usize> {
+    let mut info = CONSOLE_SCREEN_BUFFER_INFO::default();
+    // SAFETY: the call writes only to `info`, and fails for a handle that is no console.
+    let is_console = unsafe { GetConsoleScreenBufferInfo(io::stdout().as_raw_handle(), &mut info) } != 0;
+    usize::try_from(info.srWindow.Right - info.srWindow.Left + 1).ok().filter(|_| is_console)
 }
 
 pub fn has_pending_input() -> bool {

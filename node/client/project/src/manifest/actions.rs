@@ -132,6 +132,7 @@ impl Reader<'_> {
         let name = in_package(package, &self.name(entry));
         let target = Target::Action(name.clone());
         let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
+        self.retries(fields.get("retries"), &mut annotations);
         self.web(fields.get("web"), &mut annotations);
         if let Some(input) = self.overrides.inputs(&target).first() {
             self.error(&input.at, "a sequence has no inputs; set them on its actions or their package");

@@ -172,6 +172,7 @@ tables! {
     }
     SEQUENCE_KEYS "Sequences" {
         "actions": Required(&List), "The steps, separated by commas or as a list†.";
+        "retries": Integer, "† `max` of the annotation `retry`, which applies to each step without a policy of its own.";
         "annotations": Annotations(Annotated::Sequence), "The sequence's annotations.";
         "web": Either(&Boolean, &Choice(&["raw"])), "Serves the sequence over HTTP.";
         "description": Ignored;

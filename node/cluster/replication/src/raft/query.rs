@@ -68,7 +68,7 @@ impl LeaderCall for QueryShard {
     fn attempt_timeout(&self) -> Duration {
         match self.query {
             Query::Kv { read: Read::Changes { .. }, .. } => LONG_POLL + ATTEMPT_TIMEOUT,
-            Query::Calls { .. } => SCAN_TIMEOUT,
+            Query::Calls { .. } | Query::Delayed(_) => SCAN_TIMEOUT,
             _ => ATTEMPT_TIMEOUT,
         }
     }
@@ -141,6 +141,8 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
             Found::OrderingAdmission(reader.ordering_refusal(&namespace, fires)?.map(Box::new))
         }
         Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
+        Query::Delayed(query) => Found::Delayed(reader.delayed_calls(&query)?),
+        Query::Attempt { id } => Found::Count(reader.attempt_number(&id)?.map_or(0, u64::from)),
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::Incidents { namespace } => Found::Incidents(reader.incidents(Some(&namespace))?),
         Query::Notices { namespace, after } => Found::Notices(reader.notices(&namespace, after)?),

@@ -1,17 +1,21 @@
 //! The timer of a shard's retries. The leader ends each backoff when it is due, which leaves ordinary unowned work for
-//! [`recovery`](super::recovery) to assign. The same op continues the maps that wait for a time.
+//! [`recovery`](super::recovery) to assign. The same op continues the maps that wait for a time, and the same loop wakes
+//! the delayed calls.
 
 use std::{sync::Arc, time::Duration};
 
 use protocol::{
     ShardId,
     command::{ShardOp, ShardReply},
+    delay::DelayOp,
     retry::{RetryOp, RetryReply},
 };
+use raft_store::StoreError;
 use tokio::time::{sleep, timeout};
 use whisp_base::{
     background::{self, FULL_PASS_INTERVAL, PassError, loops},
     clock,
+    live::LiveSetting,
 };
 
 use crate::raft::Groups;
@@ -21,11 +25,13 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest interval while a retry is scheduled, so that a jump of the wall clock is noticed.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Wakes the attempts of `shard` when they are due. Runs on its leader, and never returns.
-pub(super) async fn run(groups: &Groups, shard: ShardId) {
+/// Wakes the attempts and the delayed calls of `shard` when they are due. Runs on its leader, and never returns.
+///
+/// A delayed call waits while its namespace has `backlog_limit` unfinished activations. The end of any work causes a pass.
+pub(super) async fn run(groups: &Groups, shard: ShardId, backlog_limit: &LiveSetting<u32>) {
     let signals = groups.notifications().of_shard(shard);
     loop {
-        let until_due = loops::RETRY_TIMER.retry(|| wake_due(groups, shard)).await;
+        let until_due = loops::RETRY_TIMER.retry(|| wake_due(groups, shard, **backlog_limit)).await;
         let pause = until_due.map_or(FULL_PASS_INTERVAL, |pause| pause.clamp(MIN_INTERVAL, MAX_INTERVAL));
         if timeout(pause, signals.retries.notified()).await.is_ok() {
             sleep(MIN_INTERVAL).await;
@@ -33,16 +39,21 @@ pub(super) async fn run(groups: &Groups, shard: ShardId) {
     }
 }
 
-/// Wakes the attempts that are due. Returns the time until the next pass, or `None` if there is nothing to wait for.
-async fn wake_due(groups: &Groups, shard: ShardId) -> Result<Option<Duration>, PassError> {
+/// Wakes the work that is due. Returns the time until the next pass, or `None` if there is nothing to wait for.
+async fn wake_due(groups: &Groups, shard: ShardId, backlog_limit: u32) -> Result<Option<Duration>, PassError> {
     let reader = groups.store().shard(shard);
-    let Some(due_ms) = background::blocking(move || reader.next_retry_ms()).await? else { return Ok(None) };
+    let read = move || Ok::<_, StoreError>((reader.next_retry_ms()?, reader.next_delayed_ms(backlog_limit)?));
+    let (retry_ms, delayed_ms) = background::blocking(read).await?;
     let now_ms = clock::unix_ms();
-    if due_ms <= now_ms {
+    if retry_ms.is_some_and(|due_ms| due_ms <= now_ms) {
         let reply = groups.insist_shard(shard, ShardOp::Retry(Arc::new(RetryOp::Wake { now_ms }))).await?;
         if let ShardReply::Retry(RetryReply::Woken { count }) = reply {
             groups.counts().retries_woken(count);
         }
     }
-    Ok(Some(Duration::from_millis(due_ms.saturating_sub(now_ms))))
+    if delayed_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+        groups.insist_shard(shard, ShardOp::Delay(Arc::new(DelayOp::Wake { backlog_limit }))).await?;
+    }
+    let next_ms: Option<u64> = retry_ms.into_iter().chain(delayed_ms).min();
+    Ok(next_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms))))
 }

@@ -23,6 +23,7 @@ use raft_store::{GroupId, NewestSession, StoreError};
 use tokio::time::timeout;
 use whisp_base::{
     background::{self, Controller, PassError, loops},
+    live::LiveSetting,
     task::boxed,
 };
 
@@ -56,11 +57,22 @@ type WaitingWork = (ActivationId, Option<SessionId>, u32);
 /// Runs recovery for the shards that this node leads, until the groups stop. Work assigned to this process goes to
 /// `inbox`. `takes_work`: whether a node may be assigned work now.
 pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
-    recover(groups, inbox, Arc::new(takes_work)).await;
+    run_with(groups, inbox, takes_work, u32::MAX.into()).await;
+}
+
+/// Like [`run`]. Delayed calls wait while their namespace has `backlog_limit` unfinished activations.
+#[doc(hidden)]
+pub async fn run_with(
+    groups: Groups,
+    inbox: Inbox,
+    takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static,
+    backlog_limit: LiveSetting<u32>,
+) {
+    recover(groups, inbox, Arc::new(takes_work), backlog_limit).await;
 }
 
 #[boxed]
-async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
+async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork, backlog_limit: LiveSetting<u32>) {
     let here = (groups.clone(), inbox.clone());
     groups.peers().serve(&tokio::runtime::Handle::current(), move |_, assigned: Assigned| {
         let (groups, inbox) = here.clone();
@@ -79,7 +91,7 @@ async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork) {
         let control = loops::RECOVERY.control(&recovery, &signals.recovery);
         join3(control, unreachable::run(groups, shard), reclaim::run(groups, shard, &recovery.takers)).await;
     });
-    let retries = on_shard_leaders(groups, &loops::RETRY_TIMER, |shard| backoff::run(groups, shard));
+    let retries = on_shard_leaders(groups, &loops::RETRY_TIMER, |shard| backoff::run(groups, shard, &backlog_limit));
     let hints = loops::LEADER_HINTS.supervise(|| forget_lost_leaders(groups));
     groups.stopped().run_until_cancelled(join3(recovery, retries, hints)).await;
 }

@@ -187,6 +187,10 @@ metrics! {
         "Invocations, fires and batches of feed events refused because of that limit";
     DEAD_LETTERS_REDRIVEN: Counter "whisp_dead_letter_redrives_total" [] "Dead letters redriven through this node";
     DEAD_LETTERS_PURGED: Counter "whisp_dead_letter_purges_total" [] "Dead letters purged through this node";
+    DELAYED_CALLS: Gauge "whisp_delayed_calls" [] "Delayed calls that wait in shards that this node leads";
+    DELAYED_CALL_BYTES: Gauge "whisp_delayed_call_bytes" [] "Stored size of those delayed calls";
+    DELAYED_CALL_REFUSALS: Counter "whisp_delayed_call_refusals_total" []
+        "Delayed calls refused because their namespace was at its limit";
     ORDERING_KEYS: Gauge "whisp_ordering_keys" []
         "Ordering keys with unfinished work in shards that this node leads";
     ORDERING_WAITING: Gauge "whisp_ordering_waiting" []
@@ -263,6 +267,8 @@ pub mod functions {
             "Calls that failed or answered 5xx";
         RESPONSES: Counter "whisp_function_http_responses_total" ["namespace", "function", "type", "status"]
             "Responses to web requests, by status class";
+        REFUSALS: Counter "whisp_function_refusals_total" ["namespace", "function", "status"]
+            "Requests for a web action that got 413, 429 or 503 before it ran";
         COLD_STARTS: Counter "whisp_function_cold_starts_total" ["namespace", "function", "type"]
             "Calls that initialized a container";
         DURATION: Histogram "whisp_function_duration_seconds" ["namespace", "function", "type"]

@@ -37,6 +37,25 @@ pub struct CurrentActivation {
     pub name: String,
 }
 
+/// An entry of `delayed-calls`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WaitingCall {
+    pub activation_id: String,
+    pub name: String,
+    pub created: u64,
+    pub due: u64,
+    pub bytes: u64,
+}
+
+/// The answer to a request that has cancelled one batch of delayed calls.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CancelledBatch {
+    pub cancelled: u64,
+    /// The `cursor` of the next request, if calls may be left.
+    pub next: Option<String>,
+}
+
 /// An entry of `ordering-keys`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OrderingKey {

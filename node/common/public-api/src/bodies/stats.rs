@@ -35,6 +35,17 @@ pub struct CallStats {
     pub prices: Prices,
     #[serde(default)]
     pub stores_all_records: bool,
+    /// The web actions with refused requests, those with the most first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refusals: Vec<RefusedRequests>,
+}
+
+/// The requests for one web action that were refused before it ran.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RefusedRequests {
+    pub name: String,
+    /// By HTTP status: 413, 429 or 503.
+    pub statuses: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

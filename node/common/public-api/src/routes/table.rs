@@ -111,6 +111,11 @@ routes! {
     "/active-activations" { GET ListActive: Viewer, Unaudited, Local; }
     "/activations/{activationId}/cancel" { POST CancelActivation: Deployer, Audited, Local; }
     "/activations/{activationId}/retry" { POST RetryActivation: Deployer, Audited, Local; }
+    "/delayed-calls" {
+        GET ListDelayedCalls: Viewer, Unaudited, Local;
+        DELETE CancelDelayedCalls: Deployer, Audited, Local;
+    }
+    "/delayed-calls/{action}" { POST DelayCall: Invoker, Unaudited, Local; }
     "/ordering-keys" { GET ListOrderingKeys: Viewer, Unaudited, Local; }
     // A dead letter shows its payload.
     "/dead-letters" {
@@ -150,6 +155,7 @@ routes! {
     }
 
     // Monitoring.
+    "/lookup" { GET LookUpId: Viewer, Unaudited, Local; }
     "/activationsearch" { GET SearchActivations: Viewer, Unaudited, Local; }
     "/records" { DELETE DeleteRecords: Owner, Audited, Local; }
     "/activationstats" { GET GetStatistics: Viewer, Unaudited, Local; }

@@ -106,6 +106,18 @@ impl Activations {
         }
     }
 
+    /// The number of the unfinished attempt `id`, if it has a retry policy. A cluster below feature level 7 cannot tell.
+    #[doc(hidden)]
+    pub async fn attempt_number(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<u32>, ProposeError> {
+        if !self.0.has_level(FeatureLevel::V7) {
+            return Ok(None);
+        }
+        match self.ask(namespace, Query::Attempt { id }).await? {
+            Found::Count(number) => Ok(u32::try_from(number).ok().filter(|number| *number > 0)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// The unfinished tasks that `query` selects. It needs feature level 4.
     pub(crate) async fn unfinished_tasks(
         &self,

@@ -12,7 +12,10 @@ use protocol::{
 };
 use whisp_entities::resolved::{ResolvedAction, filter_name};
 
-use crate::{lineage::Lineage, web::HttpOutcome};
+use crate::{
+    lineage::Lineage,
+    web::{self, HttpOutcome},
+};
 
 /// Room for the annotations of a warm call, including those that are added later.
 const USUAL_ANNOTATIONS: usize = 8;
@@ -115,6 +118,7 @@ pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
 fn with_late_response(mut record: Activation, work: &AcceptedWork) -> Activation {
     if Lineage::is_accepted_web_call(work) {
         HttpOutcome::accepted().annotate(&mut record);
+        web::note_request(&mut record, work);
     }
     record
 }

@@ -124,6 +124,7 @@ impl Aggregator {
         let versions = summary.versions.iter().rev().filter(|(_, counts)| counts.calls() > 0).map(version);
         let (actions, sequences) = summary.callees.into_iter().partition(|(callee, _)| query.sums(callee.call_type));
         CallStats {
+            refusals: Vec::new(),
             since: range.since,
             upto: range.upto,
             step: range.step,

@@ -17,22 +17,20 @@ use protocol::{
     app::Form,
     call_stats::{APP_REQUEST, HTTP_STATUS},
     command::AcceptedWork,
+    request_id,
     usage::{BILLING_UNIT_MS, DAY_MS, Totals, UsageKey},
 };
 use serde_json::json;
 use whisp_base::{clock, metrics::list};
 
 use super::{
-    Apps, Failure, FailureKind, Target,
+    Apps, Failure, FailureKind, Location, Target,
     stats::{CLASSES, Sample, class},
 };
 use crate::{
     activations::record::{Times, record},
     usage::{CalledAction, FailedCall},
 };
-
-/// A record keeps this many characters of the path, and never the query, which may hold secrets.
-const MAX_PATH: usize = 256;
 
 pub(super) struct Metrics {
     requests: [Counter; CLASSES.len()],
@@ -70,6 +68,8 @@ pub struct Served<'a> {
     pub start_time: Option<Duration>,
     /// How long it waited for a container, without the start. `None` if it needed none.
     pub wait: Option<Duration>,
+    /// Where its container ran.
+    pub location: Option<Location>,
     /// Set if the response is not the app's, or was cut short.
     pub failure: Option<&'a Failure>,
 }
@@ -194,8 +194,18 @@ impl Apps {
         self.0.context.meter.add_totals(key, totals);
     }
 
+    fn node_name(&self, location: Location) -> Option<String> {
+        let groups = &self.0.context.groups;
+        let node = match location {
+            Location::Here => groups.node(),
+            Location::Peer(node) => node,
+        };
+        Some(groups.node_table().ok()?.value.get(node)?.name.clone())
+    }
+
     fn record(&self, target: &Target, served: &Served<'_>, now_ms: u64) {
-        let path: String = served.path.chars().take(MAX_PATH).collect();
+        // The query may hold secrets, so it is never kept.
+        let path: &str = request_id::shortened(served.path);
         let request = json!({ "method": served.method, "path": path, "statusCode": served.status });
         let mut result = request.clone();
         if let Some(error) = served.error() {
@@ -212,7 +222,7 @@ impl Apps {
         let times = Times {
             start_ms: now_ms.saturating_sub(served.duration_ms()),
             end_ms: now_ms,
-            wait_ms: 0,
+            wait_ms: served.wait.map_or(0, |wait| wait.as_millis() as u64),
             init_ms: served.start_time.map(|time| time.as_millis() as u64),
             timed_out: served.failure.is_some_and(|failure| failure.kind == FailureKind::TimedOut),
         };
@@ -220,6 +230,10 @@ impl Apps {
         let mut record = record(&work, &target.action, response, &times);
         record.annotations.set(APP_REQUEST, request);
         record.annotations.set(HTTP_STATUS, u64::from(served.status));
+        record.annotations.set(request_id::ANNOTATION, RawJson::string(request_id::shortened(served.transaction_id)));
+        if let Some(node) = served.location.and_then(|location| self.node_name(location)) {
+            record.annotations.set("node", RawJson::string(&node));
+        }
         // The caller may be a destructor on a runtime that is shutting down.
         let _runtime = self.0.context.background.enter();
         self.0.context.end_counted(&work, record);

@@ -22,9 +22,14 @@ pub(super) const RECENT_MS: u64 = 5 * PERIOD_MS;
 /// Latencies are counted in steps of a quarter of an octave, from 1 us.
 const STEPS_PER_OCTAVE: f64 = 4.0;
 const STEPS: usize = 120;
-/// Of each version's requests, a node records one success and [`FAILURES_PER_WINDOW`] failures in this time.
+/// Of each version's requests, a node records the first success, the slowest ones and [`FAILURES_PER_WINDOW`] failures in
+/// this time.
 const RECORD_WINDOW_MS: u64 = 60_000;
 const FAILURES_PER_WINDOW: u32 = 20;
+/// A quicker request is not recorded for being the slowest.
+const MIN_SLOWEST: Duration = Duration::from_millis(100);
+/// After this many slowest requests in a window, the next must be a tenth slower, which bounds their number.
+const SLOWEST_PER_WINDOW: u32 = 10;
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The index in [`CLASSES`].
@@ -102,6 +107,9 @@ struct Row {
     record_window: u64,
     recorded_successes: u32,
     recorded_failures: u32,
+    recorded_slowest: u32,
+    /// The longest latency among the window's records.
+    slowest: Duration,
 }
 
 impl Row {
@@ -120,16 +128,29 @@ impl Row {
         *counts.latencies.entry(step.min(STEPS) as u8).or_default() += 1;
     }
 
-    fn take_record(&mut self, is_failure: bool, now_ms: u64) -> bool {
+    fn take_record(&mut self, is_failure: bool, latency: Duration, now_ms: u64) -> bool {
         if now_ms.abs_diff(self.record_window) >= RECORD_WINDOW_MS {
             (self.record_window, self.recorded_successes, self.recorded_failures) = (now_ms, 0, 0);
+            (self.recorded_slowest, self.slowest) = (0, Duration::ZERO);
         }
         let (taken, allowed) = match is_failure {
             true => (&mut self.recorded_failures, FAILURES_PER_WINDOW),
             false => (&mut self.recorded_successes, 1),
         };
         *taken = taken.saturating_add(1);
-        *taken <= allowed
+        let is_recorded = *taken <= allowed || self.take_slowest(latency);
+        if is_recorded {
+            self.slowest = self.slowest.max(latency);
+        }
+        is_recorded
+    }
+
+    /// A request is recorded as soon as it is the slowest so far, so that it can be found while its visitor complains.
+    fn take_slowest(&mut self, latency: Duration) -> bool {
+        let margin = if self.recorded_slowest < SLOWEST_PER_WINDOW { Duration::ZERO } else { self.slowest / 10 };
+        let is_slowest = latency >= MIN_SLOWEST && latency > self.slowest + margin;
+        self.recorded_slowest += u32::from(is_slowest);
+        is_slowest
     }
 }
 
@@ -168,7 +189,7 @@ impl Stats {
         };
         let row = versions.entry(version).or_default();
         row.add(sample, now_ms);
-        sample.is_failure.is_some_and(|is_failure| row.take_record(is_failure, now_ms))
+        sample.is_failure.is_some_and(|is_failure| row.take_record(is_failure, sample.latency, now_ms))
     }
 
     pub fn recent(&self, app: &str, version: SemVer, now_ms: u64) -> RecentRequests {
@@ -252,6 +273,15 @@ mod tests {
         assert_eq!((recent.total, recent.errors, recent.last_success_ms), (2, 1, START_MS + 3 * PERIOD_MS));
         let timeline = stats.timeline("/a/b").into_iter().map(|(period, it)| (period, it.requests(), it.errors()));
         assert_eq!(timeline.collect::<Vec<_>>(), [(1000, 2, 1), (1003, 1, 0), (1006, 1, 1)]);
+    }
+
+    #[test]
+    fn the_slowest_request_of_a_minute_is_recorded_and_a_steady_rise_is_not() {
+        let stats = Stats::default();
+        let recorded = [5, 99, 2500, 300, 2501].map(|latency_ms| add(&stats, 200, latency_ms, 0));
+        assert_eq!(recorded, [true, false, true, false, true]);
+        let rising = (100..10_000).filter(|latency_ms| add(&stats, 200, *latency_ms, RECORD_WINDOW_MS)).count();
+        assert!((40..70).contains(&rising), "{rising}");
     }
 
     #[test]

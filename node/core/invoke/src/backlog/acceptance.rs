@@ -164,7 +164,7 @@ impl Backlog {
         }
     }
 
-    async fn terms_of(&self, job: &Job, action: Option<&ResolvedAction>) -> Option<RetryTerms> {
+    pub async fn terms_of(&self, job: &Job, action: Option<&ResolvedAction>) -> Option<RetryTerms> {
         let entities = &self.context.entities;
         let may_retry_later = match (&job.flow, action) {
             (Some(flow), _) => Box::pin(flow::retries::may_retry_later(entities, flow)).await,

@@ -3,7 +3,10 @@
 use std::{convert::Infallible, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use protocol::{command::ShardOp, envelope::Envelope};
+use protocol::{
+    command::ShardOp,
+    envelope::{Envelope, Input},
+};
 use tokio_util::sync::CancellationToken;
 use whisp_base::background::loops;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
@@ -45,8 +48,10 @@ impl Backlog {
             return;
         }
         let Some(Envelope { ordering, work: Some(work), .. }) = self.read(waiting).await else { return };
-        // Ordered work is delivered when its predecessor has ended, and has not waited for another owner.
-        let lane = if ordering.is_some() { Lane::Accepted } else { Lane::Recovered };
+        // Ordered work and delayed calls are delivered when their turn has come, and have not waited for another owner.
+        let has_become_due =
+            matches!(work.input, Input::Delayed { .. }) && waiting.id == work.id && waiting.attempt == 0;
+        let lane = if ordering.is_some() || has_become_due { Lane::Accepted } else { Lane::Recovered };
         let owned = OwnedActivation { lane, ..OwnedActivation::new(waiting, claim) };
         self.start_or_enqueue(&Job::new(work.call(), work.flow), owned).await;
     }

@@ -2,7 +2,7 @@
 //!
 //! Retryable work is stored without the parameters of its action. Each attempt adds the current ones, so a corrected
 //! parameter applies to retries and redrives, and a dead letter holds only what the caller sent. Ordered work is
-//! stored in the same way, because a flow with an ordering key is expanded only when its turn comes.
+//! stored in the same way, because a flow with an ordering key is expanded only when its turn comes, and so is a delayed call.
 
 use std::{sync::Arc, time::Instant};
 
@@ -97,6 +97,20 @@ impl Backlog {
         NewWork { work: self.encode(Envelope { ordering, terms, work }), if_lost, started }
     }
 
+    /// `job` as its shard stores it until the time in its ID.
+    pub fn delayed_work(&self, job: &Job, action: &ResolvedAction, terms: Option<RetryTerms>) -> NewWork {
+        let stripped = own_arguments(job, action);
+        let arguments: &str = stripped.as_deref().unwrap_or(&job.work.arguments);
+        // A flow is expanded when it is due, so this is the input of its steps.
+        let is_flow = action.action_type != ActionType::Primitive;
+        let (arguments, init_env) = self.guard(&job.work, Some(action), arguments, is_flow);
+        let work = Work::new(&job.work, Input::Delayed { arguments, init_env }, None);
+        let due_ms = job.work.activation_id.unix_ms();
+        let mut if_lost = record_if_lost(&job.work, Some(action), due_ms);
+        if_lost.annotations.set("waitTime", 0_u64);
+        NewWork { work: self.encode(Envelope { ordering: None, terms, work: Some(work) }), if_lost, started: false }
+    }
+
     pub fn encode(&self, envelope: Envelope) -> Vec<u8> {
         if envelope == Envelope::default() {
             // This spares work that starts at once the read of the level, which a cluster needs until it is finalized.
@@ -105,20 +119,30 @@ impl Backlog {
         envelope.encode(self.context.groups.feature_level())
     }
 
-    /// Encrypts what may hold credentials: the input of steps, ordered flows, feed actions and built-in actions,
-    /// request headers, and values that override init parameters.
     fn own_input(&self, job: &Job, action: Option<&ResolvedAction>, arguments: &str) -> Input {
         if let Some(task) = &job.task {
             return Input::Task(Arc::clone(task));
         }
-        let (work, groups) = (&job.work, &self.context.groups);
+        let is_of_flow = job.flow.is_some() || is_ordered_flow(job, action);
+        let (arguments, init_env) = self.guard(&job.work, action, arguments, is_of_flow);
+        Input::Own { arguments, init_env }
+    }
+
+    /// Encrypts what may hold credentials: the input of flows and their steps, feed actions and built-in actions,
+    /// request headers, and values that override init parameters.
+    fn guard(
+        &self,
+        work: &AcceptedWork,
+        action: Option<&ResolvedAction>,
+        arguments: &str,
+        is_of_flow: bool,
+    ) -> (Guarded<String>, Guarded<Vec<(String, String)>>) {
+        let groups = &self.context.groups;
         let is_feed_or_builtin = |action: &ResolvedAction| {
             action.action.exec.kind() == BUILTIN || action.action.annotations.get(annotations::FEED).is_some()
         };
-        let has_secrets = job.flow.is_some()
-            || is_ordered_flow(job, action)
-            || action.is_some_and(is_feed_or_builtin)
-            || members_with_headers(arguments).is_some();
+        let has_secrets =
+            is_of_flow || action.is_some_and(is_feed_or_builtin) || members_with_headers(arguments).is_some();
         let arguments = if has_secrets && groups.require(Feature::Feeds).is_ok() {
             Guarded::Sealed(self.seal(work.activation_id, arguments))
         } else {
@@ -130,7 +154,7 @@ impl Backlog {
         } else {
             Guarded::Plain(work.init_env.clone())
         };
-        Input::Own { arguments, init_env }
+        (arguments, init_env)
     }
 
     /// Encrypts `text`, which belongs to the activation `id`, with the data key.
@@ -147,6 +171,11 @@ impl Backlog {
             Input::Own { arguments, init_env } => {
                 let is_unmerged = policy.is_some() || ordering.is_some();
                 (self.unseal_own(stored.id, arguments, init_env), is_unmerged.then_some(Origin::Attempt))
+            }
+            Input::Delayed { arguments, init_env } => {
+                // `waitTime` counts from the due time. The job keeps the time of the call, to recognize a deleted user.
+                job.work.received_ms = job.work.received_ms.max(stored.id.unix_ms());
+                (self.unseal_own(stored.id, arguments, init_env), Some(Origin::Attempt))
             }
             Input::Task(task) => {
                 job.task = Some(task);

@@ -18,12 +18,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use whisp_base::{background::blocking, task::boxed};
 use whisp_cluster::raft::ProposeError;
+use whisp_entities::{EntityError, resolved::ResolvedAction};
 
 use super::Invoker;
 use crate::{
     activations::stats::CountCoverage,
     context::Context,
-    usage::{NodeSeries, deleted_callees::is_deleted},
+    usage::{FunctionSeries, NodeSeries, deleted_callees::is_deleted, uncalled},
 };
 
 /// The latest calls of a slower node appear in a later read.
@@ -60,6 +61,11 @@ impl CallCountReader {
 
     pub fn node_series(&self) -> NodeSeries {
         self.0.meter.calls.series.clone()
+    }
+
+    /// Counts a request for the web action `action` that got `status` without running it, if that is a refusal.
+    pub fn count_refused_request(&self, owner: &EntityName, action: &ResolvedAction, status: u16) {
+        self.0.meter.calls.count_refused_request(owner, action, status);
     }
 
     /// Has all live nodes commit their counts, so that the next read includes every call that has been answered.
@@ -105,6 +111,17 @@ impl CallCountReader {
                 _ => return Err(unexpected()),
             }
         }
+    }
+
+    /// `totals`, and zeros for the namespace's actions that have none, so that a scraper sees their first calls.
+    #[boxed]
+    pub async fn with_uncalled(
+        &self,
+        namespace: &EntityName,
+        totals: Vec<(Callee, CallCounts)>,
+    ) -> Result<Vec<FunctionSeries>, EntityError> {
+        let (meta, owner) = (self.0.groups.store().meta(), namespace.clone());
+        Ok(blocking(move || uncalled::complete(&meta, &owner, totals)).await?)
     }
 
     /// Lets new functions replace the deleted ones among `totals`, which a scrape has just read, if the table is nearly full.

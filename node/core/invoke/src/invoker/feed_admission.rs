@@ -215,7 +215,7 @@ impl Invoker {
                         &template,
                         &resolved,
                         payload,
-                        transaction_of(source, payload),
+                        self.0.context.with_source(transaction_of(source, payload), source.map(|it| it.name())),
                     );
                     firing.source_keys = source_keys.next().flatten();
                     records.push(FeedRecord::Fire(Box::new(firing)));

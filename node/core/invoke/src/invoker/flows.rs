@@ -15,7 +15,7 @@ use crate::{
     },
     job::{Job, by_same_caller},
     usage::{EndedCall, FlowHistory},
-    web::{HttpOutcome, Responder},
+    web::{self, HttpOutcome, Responder},
 };
 
 const LOG_TARGET: &str = "node::invoke::flow::blocking";
@@ -43,6 +43,12 @@ impl Invoker {
             && let Some(position) = &mut step.job.flow
         {
             HttpOutcome::accepted().annotate(outermost_mut(position));
+            web::note_request(outermost_mut(position), &work);
+        }
+        if responder.is_some()
+            && let Next::End(record) | Next::Refused(record) = &mut transition.next
+        {
+            web::note_request(record, &work);
         }
         // Free the payload, unless it is small. An incident must not show its values.
         let (work, mut history) = (by_same_caller(&work, &action), FlowHistory::new({ work }.arguments));
@@ -54,6 +60,9 @@ impl Invoker {
                 Next::End(mut record) => {
                     if let Some(responder) = &responder {
                         responder.respond(&record.response).annotate(&mut record);
+                        if !web::is_notable(&record, work.received_ms) {
+                            web::forget_request(&mut record);
+                        }
                     }
                     context.count_direct(
                         &work,

@@ -21,7 +21,7 @@ pub(crate) struct Unmerged {
 pub(crate) enum Origin {
     /// The input of a fire or a map. It may not override final parameters, which an update may have added.
     Rule,
-    /// A retryable or ordered call, or a retryable step. A call was checked against final parameters at its acceptance.
+    /// A retryable, ordered or delayed call, or a retryable step. A call was checked against final parameters at its acceptance.
     Attempt,
 }
 

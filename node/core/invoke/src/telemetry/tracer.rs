@@ -16,7 +16,11 @@ use protocol::{Activation, ActivationStatus, trace::TraceContext};
 use whisp_base::clock;
 
 use super::export::{Exporter, SpanCounts};
-use crate::{config::Tracing, lineage::Lineage};
+use crate::{
+    config::Tracing,
+    lineage::Lineage,
+    trace_origin::{FaasTrigger, TraceOrigin},
+};
 
 /// Clients choose transaction IDs, so spans hold only the beginning of a long one.
 const MAX_TRANSACTION_ID_CHARS: usize = 128;
@@ -32,6 +36,7 @@ pub struct Tracer {
 pub struct RequestSpan<'a> {
     tracer: &'a Tracer,
     pub context: TraceContext,
+    pub origin: TraceOrigin,
     /// `None` if the trace is not sampled.
     data: Option<SpanData>,
 }
@@ -55,6 +60,7 @@ impl Tracer {
     pub fn request(
         &self,
         caller: Option<TraceContext>,
+        origin: TraceOrigin,
         method: &'static str,
         route: Option<String>,
         transaction: &str,
@@ -68,12 +74,13 @@ impl Tracer {
         let data = context.sampled.then(|| {
             let name = route.as_ref().map_or_else(|| method.to_owned(), |route| format!("{method} {route}"));
             let mut data = span(context, parent.span, SpanKind::Server, name, clock::now());
+            keep_state(&mut data, &origin);
             data.parent_span_is_remote = caller.is_some();
             data.attributes = vec![KeyValue::new("http.request.method", method), transaction_attribute(transaction)];
             data.attributes.extend(route.map(|route| KeyValue::new("http.route", route)));
             data
         });
-        RequestSpan { tracer: self, context, data }
+        RequestSpan { tracer: self, context, origin, data }
     }
 
     /// Records the span of an activation that has just ended.
@@ -86,7 +93,10 @@ impl Tracer {
         let name = text("path").unwrap_or_else(|| format!("{}/{}", record.namespace, record.name));
         let start = UNIX_EPOCH + Duration::from_millis(record.start_ms.saturating_sub(wait_ms.unwrap_or(0)));
 
-        let mut data = span(context.inside(record.activation_id), parent.span, SpanKind::Internal, name.clone(), start);
+        // Only a trigger's record has no kind. It is no invocation, which the conventions for FaaS make a server span.
+        let span_kind = if kind.is_some() { SpanKind::Server } else { SpanKind::Internal };
+        let mut data = span(context.inside(record.activation_id), parent.span, span_kind, name.clone(), start);
+        keep_state(&mut data, &lineage.origin);
         data.end_time = clock::now().max(start);
         let status = record.response.status;
         if status != ActivationStatus::Success {
@@ -95,9 +105,10 @@ impl Tracer {
         data.attributes = vec![
             KeyValue::new("faas.name", name),
             KeyValue::new("faas.invocation_id", record.activation_id.to_string()),
+            KeyValue::new("faas.version", record.version.to_string()),
+            KeyValue::new("faas.trigger", lineage.origin.trigger.as_str()),
             KeyValue::new("faas.coldstart", init_ms.is_some()),
             KeyValue::new("whisp.namespace", record.namespace.to_string()),
-            // Only a trigger's record has no kind.
             KeyValue::new("whisp.kind", kind.unwrap_or_else(|| "trigger".to_owned())),
             KeyValue::new("whisp.status", status.as_str()),
             transaction_attribute(lineage.id),
@@ -109,7 +120,20 @@ impl Tracer {
 }
 
 impl RequestSpan<'_> {
-    pub fn end(mut self, status: u16) {
+    /// Makes this the span of a request to the app `name`, as `namespace/[package/]name`. Whisp knows none of its routes.
+    pub fn name_app(&mut self, name: &str) {
+        let Some(data) = &mut self.data else { return };
+        let method: &str = data.name.split(' ').next().unwrap_or_default();
+        data.name = format!("{method} {name}").into();
+        data.attributes.retain(|attribute| attribute.key.as_str() != "http.route");
+        data.attributes.extend([
+            KeyValue::new("faas.name", name.to_owned()),
+            KeyValue::new("faas.trigger", FaasTrigger::Http.as_str()),
+            KeyValue::new("whisp.namespace", name.split('/').next().unwrap_or_default().to_owned()),
+        ]);
+    }
+
+    pub fn set_status(&mut self, status: u16) {
         if let Some(data) = &mut self.data {
             data.attributes.push(KeyValue::new("http.response.status_code", i64::from(status)));
             if status >= 500 {
@@ -144,6 +168,15 @@ pub(super) fn span(context: TraceContext, parent: u64, kind: SpanKind, name: Str
         links: SpanLinks::default(),
         status: Status::Unset,
         instrumentation_scope: InstrumentationScope::builder("whisp").build(),
+    }
+}
+
+/// Gives a span the `tracestate` of its trace, unless that is malformed.
+fn keep_state(data: &mut SpanData, origin: &TraceOrigin) {
+    if let Some(state) = origin.state().and_then(|state| state.parse::<TraceState>().ok()) {
+        let context = &data.span_context;
+        data.span_context =
+            SpanContext::new(context.trace_id(), context.span_id(), context.trace_flags(), false, state);
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use protocol::{
     Activation, EntityName, ShardId,
-    call_stats::{AddCalls, CallCounts, CallKey, CallType, Callee, LEVEL, Resolution},
+    call_stats::{AddCalls, CallCounts, CallKey, CallType, Callee, LEVEL, Refusals, Resolution},
     command::ShardOp,
 };
 use tokio::{runtime::Handle, sync::Notify};
@@ -127,6 +127,13 @@ impl CallMeter {
         self.update(key_of(caller, action, call_type, clock::unix_ms()), |counts| counts.add_refusal(http_status));
         let failure = FailedCall::new(&format!("HTTP 503, {cause}"), None);
         self.count_direct(CalledAction::new(caller, action), Some(failure));
+    }
+
+    /// Counts a request for the web action `action` that got `status` before it became a call, if that is a refusal.
+    pub fn count_refused_request(&self, owner: &EntityName, action: &ResolvedAction, status: u16) {
+        if Refusals::STATUSES.contains(&status) && self.groups.has_level(Refusals::LEVEL) {
+            self.update(key_of(owner, action, CallType::Refusal, clock::unix_ms()), |row| Refusals::add(row, status));
+        }
     }
 
     /// Counts the failure of a web call whose visitor gets 202. The statistics get the call once it has ended.

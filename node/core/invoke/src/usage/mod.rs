@@ -22,6 +22,7 @@ mod node_series;
 mod pending;
 mod report;
 mod request;
+pub(crate) mod uncalled;
 
 pub(crate) use self::{
     calls::CallMeter,
@@ -30,7 +31,7 @@ pub(crate) use self::{
     meter::Meter,
 };
 pub use self::{
-    node_series::{NodeSeries, SeriesKey},
+    node_series::{FunctionSeries, NodeSeries, SeriesKey},
     report::{Reports, UsageError},
     request::Request,
 };

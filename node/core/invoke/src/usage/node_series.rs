@@ -14,6 +14,25 @@ use protocol::{
 /// A function with its namespace. Those beyond the limit share a series without one.
 pub type SeriesKey = (Option<EntityName>, Callee);
 
+/// A new series reads zero for this long after its first scrape, because `rate` and `increase` count only what follows a
+/// sample. It is Prometheus's usual interval, so that a second server gets a zero too.
+const ZERO_FOR_MS: u64 = 15_000;
+
+/// What a scrape shows of one function.
+#[derive(Debug, Clone)]
+pub struct FunctionSeries {
+    pub key: SeriesKey,
+    pub counts: CallCounts,
+    /// Whether it has a counter for each class of HTTP status.
+    pub serves_http: bool,
+}
+
+impl FunctionSeries {
+    pub fn new(key: SeriesKey, counts: CallCounts) -> Self {
+        Self { key, serves_http: counts.http_statuses != [0; 5], counts }
+    }
+}
+
 /// The time of the last call of a function that has a series.
 type Candidate = (u64, EntityName, Callee);
 
@@ -24,7 +43,13 @@ pub struct NodeSeries(Arc<Mutex<Table>>);
 #[derive(Debug, Default)]
 struct Table {
     max_functions: usize,
-    rows: BTreeMap<SeriesKey, CallTotals>,
+    rows: BTreeMap<SeriesKey, SeriesRow>,
+}
+
+#[derive(Debug, Default)]
+struct SeriesRow {
+    totals: CallTotals,
+    first_read_ms: Option<u64>,
 }
 
 impl NodeSeries {
@@ -70,7 +95,7 @@ impl NodeSeries {
                 table.rows.remove(&(Some(namespace), callee));
             }
             *counts.entry(key.namespace.clone()).or_default() += 1;
-            table.rows.entry(series).or_default().last_ms = now_ms;
+            table.rows.entry(series).or_default().totals.last_ms = now_ms;
         }
     }
 
@@ -84,7 +109,7 @@ impl NodeSeries {
             if !table.rows.contains_key(&series) && table.is_full() {
                 series = (None, key.callee.other());
             }
-            table.rows.entry(series).or_default().add(key.period, counts);
+            table.rows.entry(series).or_default().totals.add(key.period, counts);
         }
     }
 
@@ -92,11 +117,15 @@ impl NodeSeries {
         self.0.lock().rows.retain(|(owner, _), _| owner.as_ref() != Some(namespace));
     }
 
-    /// Also drops the idle series, once they have been read.
-    pub fn read(&self, now_ms: u64) -> Vec<(SeriesKey, CallCounts)> {
-        let rows = &mut self.0.lock().rows;
-        let all = rows.iter().map(|(series, totals)| (series.clone(), totals.counts.clone())).collect();
-        rows.retain(|_, totals| totals.last_ms + IDLE_SERIES_MS > now_ms);
+    /// Also drops the idle series, once their counts have been read.
+    pub fn read(&self, now_ms: u64) -> Vec<FunctionSeries> {
+        let mut all: Vec<FunctionSeries> = Vec::new();
+        self.0.lock().rows.retain(|key, row| {
+            let is_new = now_ms.abs_diff(*row.first_read_ms.get_or_insert(now_ms)) < ZERO_FOR_MS;
+            let series = FunctionSeries::new(key.clone(), row.totals.counts.clone());
+            all.push(if is_new { FunctionSeries { counts: CallCounts::default(), ..series } } else { series });
+            is_new || row.totals.last_ms + IDLE_SERIES_MS > now_ms
+        });
         all
     }
 }
@@ -117,8 +146,8 @@ impl Table {
     }
 
     fn oldest_first(&self) -> Vec<Candidate> {
-        let candidate = |((namespace, callee), totals): (&SeriesKey, &CallTotals)| {
-            Some((totals.last_ms, namespace.clone()?, callee.clone()))
+        let candidate = |((namespace, callee), row): (&SeriesKey, &SeriesRow)| {
+            Some((row.totals.last_ms, namespace.clone()?, callee.clone()))
         };
         let mut candidates: Vec<Candidate> = self.rows.iter().filter_map(candidate).collect();
         candidates.sort_unstable();
@@ -148,14 +177,32 @@ mod tests {
                 };
                 series.add(&[(key, CallCounts { outcomes: [1, 0, 0, 0], ..CallCounts::default() })]);
             }
+            series.0.lock().rows.values_mut().for_each(|row| row.first_read_ms = Some(u64::MAX));
             let rows = series.read(minute * MINUTE_MS);
-            rows.iter().map(|((_, callee), counts)| format!("{} {}", callee.name, counts.calls())).collect()
+            rows.iter().map(|row| format!("{} {}", row.key.1.name, row.counts.calls())).collect()
         };
         assert_eq!(call_and_read(&["a"], 0), [""; 0]);
         series.set_limit(2);
         assert_eq!(call_and_read(&["a", "b", "c", "d", "a"], 0), ["(other) 2", "a 2", "b 1"]);
         call_and_read(&["a", "c"], 60);
         assert_eq!(call_and_read(&["c"], 61), ["(other) 3", "a 3", "c 1"]);
+    }
+
+    #[test]
+    fn a_series_begins_at_zero_and_shows_its_first_failure_however_late_it_is_scraped() {
+        for first_scrape_ms in [0, 10 * IDLE_SERIES_MS] {
+            let series = NodeSeries::default();
+            series.set_limit(1);
+            let key = CallKey {
+                period: Resolution::MINUTE.period_at(0),
+                namespace: EntityName::new("ns").unwrap(),
+                callee: Callee { name: "nightly".into(), call_type: CallType::Function },
+                version: SemVer::FIRST,
+            };
+            series.add(&[(key, CallCounts { errors: 1, ..CallCounts::default() })]);
+            let errors = [0, ZERO_FOR_MS - 1, ZERO_FOR_MS].map(|ms| series.read(first_scrape_ms + ms)[0].counts.errors);
+            assert_eq!(errors, [0, 0, 1]);
+        }
     }
 
     #[test]
@@ -178,7 +225,7 @@ mod tests {
                 }
                 series.add(&rows);
             }
-            series.read(0).iter().map(|((_, callee), _)| callee.name.to_string()).collect::<Vec<_>>().join(" ")
+            series.read(0).iter().map(|row| row.key.1.name.to_string()).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(after(9, "ns", ""), "(other) a b c");
         assert_eq!(after(9, "ns", "b"), "a c new");

@@ -6,8 +6,15 @@ export const MISSING = '–';
 const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 const threeDigits = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
-const clock = { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' } as const;
+const clock = {
+  hour: '2-digit',
+  minute: '2-digit',
+  second: '2-digit',
+  hourCycle: 'h23',
+  timeZoneName: 'short',
+} as const;
 const time = new Intl.DateTimeFormat('en-US', clock);
+const logTime = new Intl.DateTimeFormat('en-US', { ...clock, fractionalSecondDigits: 3 });
 const day = { year: 'numeric', month: 'short', day: 'numeric' } as const;
 const date = new Intl.DateTimeFormat('en-US', day);
 const dateTime = new Intl.DateTimeFormat('en-US', { ...day, ...clock });
@@ -62,9 +69,14 @@ export function formatCost(cost: Figure, currency = ''): string {
   return `${cost.toLocaleString('en-US', digits)} ${currency}`.trim();
 }
 
-/** `14:03:59`, in the browser's time zone. */
+/** `14:03:59 UTC`, in the browser's time zone. */
 export function formatTime(ms: number): string {
   return time.format(ms);
+}
+
+/** `14:03:59.250 UTC`, for the lines of a log. */
+export function formatLogTime(ms: number): string {
+  return logTime.format(ms);
 }
 
 /** `Jan 5, 2026`, in the browser's time zone. */
@@ -72,12 +84,12 @@ export function formatDate(ms: number): string {
   return date.format(ms);
 }
 
-/** `Jan 5, 2026, 14:03:59`, in the browser's time zone. */
+/** `Jan 5, 2026, 14:03:59 UTC`, in the browser's time zone. */
 export function formatDateTime(ms: number): string {
   return dateTime.format(ms);
 }
 
-/** `Jan 5, 14:03 – 14:04`, in the browser's time zone. */
+/** `Jan 5, 14:03 – 14:04 UTC`, in the browser's time zone. */
 export function formatPeriod(start: number, end: number): string {
   return minute.formatRange(start, end);
 }

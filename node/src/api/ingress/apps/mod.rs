@@ -45,6 +45,7 @@ use whisp_invoke::{
 use self::gate::Decision;
 pub(super) use self::gate::Entrance;
 use super::gateway;
+use crate::api::request::traces;
 use crate::api::{
     ApiState,
     request::{body::Body, error::ApiError, respond},
@@ -142,6 +143,7 @@ pub(crate) async fn serve(incoming: &Incoming<'_>, entrance: Entrance, body: &mu
         Ok(newest) => newest,
         Err(failure) => return report::respond(&failure, incoming.transaction),
     };
+    traces::name_app(incoming.state.invoker.tracer(), incoming.request, incoming.action);
     let ingress = newest.ingress;
     let caller = match gate::decide(incoming, entrance, ingress) {
         Decision::Admit(caller) => caller,

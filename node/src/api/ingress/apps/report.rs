@@ -10,7 +10,7 @@ use actix_web::{
     },
 };
 use protocol::TransactionId;
-use whisp_invoke::apps::{Admission, Apps, Failure, FailureKind, Served, Target, Upstream};
+use whisp_invoke::apps::{Admission, Apps, Failure, FailureKind, Location, Served, Target, Upstream};
 
 use super::Incoming;
 use crate::api::request::respond;
@@ -27,6 +27,7 @@ pub(super) struct Report {
     /// The status, and the time until it was known.
     answered: Option<(StatusCode, Duration)>,
     connected: Option<Instant>,
+    location: Option<Location>,
     start_time: Option<Duration>,
     failure: Option<Box<Failure>>,
 }
@@ -43,6 +44,7 @@ impl Report {
             arrived: Instant::now(),
             answered: None,
             connected: None,
+            location: None,
             start_time: None,
             failure: None,
         }
@@ -50,6 +52,7 @@ impl Report {
 
     pub fn connected(&mut self, upstream: &Upstream) {
         (self.connected, self.start_time) = (Some(Instant::now()), upstream.start_time());
+        self.location = Some(upstream.location());
     }
 
     pub fn answered(&mut self, status: StatusCode) {
@@ -83,6 +86,7 @@ impl Drop for Report {
             busy: self.connected.map(|connected| connected.elapsed() + self.start_time.unwrap_or_default()),
             start_time: self.start_time,
             wait: Some(until_connected.saturating_sub(self.start_time.unwrap_or_default())),
+            location: self.location,
             failure: self.failure.as_deref(),
         };
         self.apps.served(&self.target, &served);

@@ -35,11 +35,14 @@ use actix_web::{
         Method, StatusCode,
         header::{
             ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-            ACCESS_CONTROL_REQUEST_HEADERS, ALLOW, CONTENT_LENGTH, HeaderValue, TRANSFER_ENCODING, WWW_AUTHENTICATE,
+            ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ALLOW, CONTENT_LENGTH, HeaderValue,
+            TRANSFER_ENCODING, WWW_AUTHENTICATE,
         },
     },
 };
-use protocol::{ActivationId, ByteSize, ErrorCode, TransactionId, error::ErrorBody, level::Feature, messages};
+use protocol::{
+    ActivationId, ByteSize, ErrorCode, TransactionId, call_stats::Refusals, error::ErrorBody, level::Feature, messages,
+};
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::{AdmittedInput, Caller, Role},
@@ -110,7 +113,8 @@ pub async fn forward(
     call.call(&forwarded.url(), body).await.unwrap_or_else(|error| call.refusal(&error))
 }
 
-/// A web request without its body. Errors that its methods return are sent without CORS headers.
+/// A web request without its body. Errors that its methods return are sent without CORS headers, unless they are
+/// [refusals](Self::refused).
 struct WebCall<'a> {
     request: &'a HttpRequest,
     forwarded: Option<&'a Forwarded<'a>>,
@@ -121,10 +125,14 @@ struct WebCall<'a> {
 
 impl WebCall<'_> {
     async fn serve(&self, path: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
-        if self.state.serving.is_draining() {
-            return Err(ApiError::unavailable(messages::NODE_STOPS));
-        }
-        let freshness = self.state.groups.fresh(self.state.isolated_serving).await?;
+        let freshness = match self.state.serving.is_draining() {
+            true => Err(ApiError::unavailable(messages::NODE_STOPS)),
+            false => self.state.groups.fresh(self.state.isolated_serving).await.map_err(ApiError::from),
+        };
+        let freshness = match freshness {
+            Ok(freshness) => freshness,
+            Err(error) => return Box::pin(self.refuse_early(path, error)).await,
+        };
         self.state.groups.require(Feature::WebActions)?;
         let url = WebUrl::parse(path).ok_or_else(ApiError::no_route)?;
         if !METHODS.split(", ").any(|method| method == self.request.method().as_str()) {
@@ -137,13 +145,46 @@ impl WebCall<'_> {
 
     async fn call(&self, url: &WebUrl<'_>, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let target = Target::find(self.state, &url.action).await?;
-        let mut permit = self.state.invoker.throttle().admit_visitor(&target.owner).await?;
+        let mut permit = match self.state.invoker.throttle().admit_visitor(&target.owner).await {
+            Ok(permit) => permit,
+            Err(error) => return self.refused(&target, error.into()),
+        };
         let response = self.call_admitted(url, &target, body, &mut permit).await;
         // Still here if the request ended before the invocation.
         if let Some(permit) = permit {
             permit.release();
         }
-        response
+        response.or_else(|error| self.refused(&target, error))
+    }
+
+    /// [`Self::refused`] on a node that serves no requests now. Its copy of the action may be outdated or missing.
+    async fn refuse_early(&self, path: &str, error: ApiError) -> Result<HttpResponse, ApiError> {
+        let Some(url) = WebUrl::parse(path) else { return Err(error) };
+        match Target::find(self.state, &url.action).await {
+            Ok(target) => self.refused(&target, error),
+            Err(_) => Err(error),
+        }
+    }
+
+    /// Counts a 413, 429 or 503, and sends it so that a page on another origin can read it. Returns any other `error`.
+    fn refused(&self, target: &Target, error: ApiError) -> Result<HttpResponse, ApiError> {
+        let response = self.refusal(&error);
+        if !Refusals::STATUSES.contains(&response.status().as_u16()) {
+            return Err(error);
+        }
+        // A browser would hide the refusal of the request behind that of its preflight.
+        if self.is_default_preflight(target) && self.request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
+            return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
+        }
+        if let Some(services) = &self.state.services {
+            let counts = services.activation_stats.counts();
+            counts.count_refused_request(&target.owner.namespace, &target.action, response.status().as_u16());
+        }
+        Ok(self.with_cors(target, response))
+    }
+
+    fn is_default_preflight(&self, target: &Target) -> bool {
+        self.method() == Method::OPTIONS.as_str() && !target.has_custom_options
     }
 
     async fn call_admitted(
@@ -157,7 +198,7 @@ impl WebCall<'_> {
         body.check_declared(limit).map_err(ApiError::of_payload)?;
 
         let is_options = self.method() == Method::OPTIONS.as_str();
-        if is_options && !target.has_custom_options {
+        if self.is_default_preflight(target) {
             return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
         }
         let key = self.caller();
@@ -211,7 +252,7 @@ impl WebCall<'_> {
                     respond::name_activation(&mut response, &id);
                     response
                 }
-                Err(error) => self.refusal(&error),
+                Err(error) => self.refused(target, error).unwrap_or_else(|error| self.refusal(&error)),
             },
             // OpenWhisk's HTTP library sends this error, and it does not indent.
             Err(error @ ArgumentsError::Malformed(_)) => ApiError::from(error).respond(self.transaction),

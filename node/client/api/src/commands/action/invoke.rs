@@ -1,11 +1,11 @@
 //! `whisp action invoke`.
 
-use protocol::ordering::MAX_KEY_BYTES;
+use protocol::{ActivationId, delay::MAX_DELAY_MS, ordering::MAX_KEY_BYTES};
 
 use crate::{
-    Client, Collection, Connection, Error, Outcome,
+    Client, Collection, Connection, Error, Name, Outcome, Route,
     commands::{
-        activation::steps,
+        activation::{delayed, steps, time},
         entity::Target,
         values::{Assignments, IdempotencyKey, Parameters},
     },
@@ -16,6 +16,8 @@ use crate::{
 const FAILED: u8 = 246;
 /// The exit code if the host stopped waiting for the action: the status 202.
 const UNFINISHED: u8 = 202;
+/// The arguments that a delayed call cannot have.
+const NOT_DELAYED: [&str; 3] = ["blocking", "result", "ordering_key"];
 
 #[derive(Debug, clap::Args)]
 pub struct Invoke {
@@ -37,12 +39,20 @@ pub struct Invoke {
     /// Start only after the action's earlier calls with this key have ended
     #[arg(long, value_name = "KEY", value_parser = parse_ordering_key)]
     ordering_key: Option<String>,
+    /// Start after this time, such as 90s, 3h or 7d, of at most 366d
+    #[arg(long, value_name = "DURATION", value_parser = parse_delay, conflicts_with_all = NOT_DELAYED)]
+    delay: Option<u64>,
+    /// Start at this time: a local time such as "2030-01-31 12:00", or a time in RFC 3339
+    #[arg(long, value_name = "TIME", value_parser = time::parse_instant, conflicts_with = "delay", conflicts_with_all = NOT_DELAYED)]
+    at: Option<u64>,
     #[command(flatten)]
     connection: Connection,
 }
 
 impl Invoke {
     pub fn run(self) -> Result<(), Error> {
+        let delayed_route = self.delayed_route()?;
+        let is_delayed = delayed_route.is_some();
         let mut target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         target.client = target.client.with_idempotency_key(self.idempotency.key);
         if let Some(key) = self.ordering_key {
@@ -50,7 +60,10 @@ impl Invoke {
             target.client = target.client.with_ordering_key(key);
         }
         let blocking = self.blocking || self.result;
-        let mut route = target.name.route(Collection::Actions);
+        if is_delayed {
+            delayed::require_support(&target.client)?;
+        }
+        let mut route = delayed_route.unwrap_or_else(|| target.name.route(Collection::Actions));
         if let Some(version) = &self.version {
             super::history::require_versions(&target)?;
             route = route.query("version", version);
@@ -58,6 +71,11 @@ impl Invoke {
         let invocation =
             target.client.invoke_at(route, &self.parameters.read()?, blocking).map_err(target.unable("invoke"))?;
         let (name, id) = (target.name.to_string(), &invocation.activation_id);
+        if is_delayed && !target.json {
+            // The ID of a delayed call carries its due time.
+            let due = id.parse::<ActivationId>().map(|id| time::with_zone(id.unix_ms())).unwrap_or_default();
+            return output::ok(format_args!("delayed {} until {due} with id {}", bold(&name), bold(id)));
+        }
         let is_finished = invocation.outcome != Outcome::Pending;
         if let Some(reason) = &invocation.reply.wait_reason {
             output::warning(format_args!("waiting for memory. {reason}"));
@@ -94,6 +112,20 @@ impl Invoke {
         }
         Err(Error::Reported(exit_code))
     }
+
+    /// `None` for a call that starts now.
+    fn delayed_route(&self) -> Result<Option<Route>, Error> {
+        let (parameter, value): (&str, String) = match (self.delay, self.at) {
+            (Some(ms), _) => ("delay", format!("{ms}ms")),
+            // The host would start it at once. A repeat with a key must reach the host, however late it is.
+            (None, Some(unix_ms)) if unix_ms < time::ago(0) && self.idempotency.key.is_none() => {
+                return Err(Error::Usage(format!("--at ({}) is in the past", time::with_zone(unix_ms))));
+            }
+            (None, Some(unix_ms)) => ("at", unix_ms.to_string()),
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(delayed::route_of(&Name::parse(&self.name)?).query(parameter, value)))
+    }
 }
 
 /// OpenWhisk and earlier releases would ignore the key.
@@ -102,6 +134,10 @@ fn require_ordering_keys(client: &Client) -> Result<(), Error> {
         return Err(Error::Failed("The host does not support --ordering-key; it needs Whisp 0.4 or later".to_owned()));
     }
     Ok(())
+}
+
+fn parse_delay(text: &str) -> Result<u64, &'static str> {
+    Some(time::parse_duration(text)?).filter(|ms| *ms <= MAX_DELAY_MS).ok_or("a call can be delayed by at most 366d")
 }
 
 /// A header can carry neither control characters nor spaces at its ends.

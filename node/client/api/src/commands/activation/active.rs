@@ -65,7 +65,8 @@ impl Active {
             return output::json(&client.list::<Box<RawValue>>(&route, self.skip, limit).map_err(unable)?);
         }
         let items: Vec<ActiveActivation> = client.list(&route, self.skip, limit).map_err(unable)?;
-        let line = |[time, id, state, name]: [&str; 4]| format!("{time:19} {id:32} {state:7} {name}");
+        let width: usize = items.iter().map(|item| time::local(item.created).len()).max().unwrap_or(19);
+        let line = |[time, id, state, name]: [&str; 4]| format!("{time:width$} {id:32} {state:7} {name}");
         output::line(&bold(&line(["Created", "Activation ID", "State", "Action"])))?;
         items.iter().try_for_each(|item| {
             let name = match (&item.waits_for, &item.map) {

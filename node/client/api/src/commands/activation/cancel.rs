@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 use whisp_public_api::bodies::activations::{ActiveActivation, CancelledActivation, OrderingKey};
 
-use super::record;
+use super::{delayed, record};
 use crate::{
     ApiError, Client, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
     commands::map::items,
@@ -28,6 +28,9 @@ pub struct Cancel {
     /// With --all, cancel only the activations with this ordering key
     #[arg(long, value_name = "KEY", requires = "all", conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
     ordering_key: Option<String>,
+    /// With --all, cancel the action's delayed calls that still wait, and nothing else
+    #[arg(long, requires = "all", conflicts_with_all = ["id", "ordering_key"])]
+    delayed: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -36,6 +39,7 @@ impl Cancel {
     pub fn run(self) -> Result<(), Error> {
         match (&self.id, &self.all) {
             (Some(id), _) => self.cancel_one(id),
+            (None, Some(action)) if self.delayed => self.cancel_delayed(action),
             (None, Some(action)) => self.cancel_all(action),
             (None, None) => unreachable!("clap requires one of the two"),
         }
@@ -61,6 +65,23 @@ impl Cancel {
         Ok(())
     }
 
+    fn cancel_delayed(&self, action: &str) -> Result<(), Error> {
+        let mut cancelled: u64 = 0;
+        delayed::cancel_all(&self.connection.client()?, &Name::parse(action)?, &mut cancelled).map_err(|error| {
+            error.context(format!("Unable to cancel the delayed calls of '{action}' ({cancelled} were cancelled)"))
+        })?;
+        if cancelled == 0 {
+            return Err(Error::Failed(format!(
+                "'{action}' has no delayed calls; `whisp activation delayed` lists all"
+            )));
+        }
+        if self.connection.json {
+            return output::json(&json!({ "cancelled": cancelled }));
+        }
+        let noun = if cancelled == 1 { "call" } else { "calls" };
+        output::ok(format_args!("cancelled {cancelled} delayed {noun} of {}", bold(action)))
+    }
+
     fn cancel_all(&self, action: &str) -> Result<(), Error> {
         let mut cancelled: Vec<CancelledActivation> = Vec::new();
         let (client, name) = (self.connection.client()?, Name::parse(action)?);
@@ -82,6 +103,13 @@ impl Cancel {
             error
                 .context(format!("Unable to cancel all activations of '{action}' ({} were cancelled)", cancelled.len()))
         })?;
+        if self.ordering_key.is_none()
+            && let count @ 1.. = delayed::count(&client, &name)
+        {
+            output::warning(format_args!(
+                "delayed calls stay, of which '{action}' has {count}; add --delayed to cancel them"
+            ));
+        }
         if cancelled.is_empty() && !has_maps {
             let scope = if self.ordering_key.is_some() { " with this ordering key" } else { "" };
             return Err(Error::Failed(format!("'{action}' has nothing to cancel{scope}; {HINT}")));

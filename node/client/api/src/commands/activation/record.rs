@@ -128,6 +128,11 @@ impl Activation {
         self.annotation(protocol::call_stats::HTTP_STATUS).or_else(of_request)?.as_u64()
     }
 
+    /// Its number, if it is an attempt of work with retries.
+    pub(crate) fn attempt(&self) -> Option<u64> {
+        self.annotation(protocol::retry::annotation::ATTEMPT)?.as_u64()
+    }
+
     /// Such as `nodejs:20` or `sequence`; `None` for a trigger.
     pub fn kind(&self) -> Option<&str> {
         self.annotation("kind")?.as_str()

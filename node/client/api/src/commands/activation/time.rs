@@ -4,7 +4,7 @@ use std::{env, fs, ops::RangeInclusive, sync::LazyLock};
 
 use jiff::{Span, SpanRelativeTo, Timestamp, tz::TimeZone};
 
-use crate::platform;
+use crate::platform::{self, is_interactive};
 
 /// The zone in `TZ`, or the system's, or else UTC.
 static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
@@ -17,9 +17,14 @@ static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
     zone.unwrap_or(TimeZone::UTC)
 });
 
-/// `2026-01-02 03:04:05` in the local time zone.
+/// `2026-01-02 03:04:05` in the local time zone. A terminal also gets the zone, whereas scripts rely on this form.
 pub(crate) fn local(unix_ms: u64) -> String {
-    local_as(unix_ms, "%Y-%m-%d %H:%M:%S")
+    if is_interactive() { with_zone(unix_ms) } else { local_as(unix_ms, "%Y-%m-%d %H:%M:%S") }
+}
+
+/// `2026-01-02 03:04:05 CET` in the local time zone.
+pub(crate) fn with_zone(unix_ms: u64) -> String {
+    local_as(unix_ms, "%Y-%m-%d %H:%M:%S %Z")
 }
 
 /// Like [`local`], with a `strftime` format.
@@ -52,13 +57,30 @@ pub(crate) fn parse_time(text: &str) -> Result<u64, &'static str> {
     )
 }
 
+/// Parses a time in RFC 3339, a local time, or milliseconds since the epoch, into the last of these.
+pub(crate) fn parse_instant(text: &str) -> Result<u64, &'static str> {
+    const EXPECTED: &str = "expected a local time such as \"2030-01-31 12:00\", or a time such as 2030-01-31T12:00:00Z";
+    if parse_duration(text).is_ok() { Err(EXPECTED) } else { parse_time(text).map_err(|_| EXPECTED) }
+}
+
 /// [`parse_time`] for the end of a range, which includes the whole second, minute or day of a local time.
 pub(crate) fn parse_end(text: &str) -> Result<u64, &'static str> {
     local_period(text, &LOCAL).map_or_else(|| parse_time(text), |period| Ok(*period.end()))
 }
 
-/// The milliseconds of a time that is written as [`local`] prints it, or without its seconds or its time of day.
+/// The milliseconds of a time that is written as [`with_zone`] prints it, or without its zone, its seconds or its time of day.
 fn local_period(text: &str, zone: &TimeZone) -> Option<RangeInclusive<u64>> {
+    if let Some((time, name)) = text.rsplit_once(' ').filter(|(time, _)| time.contains(' ')) {
+        // The zone tells apart the two times that have one name when the clocks go back.
+        let period = local_period(time, zone)?;
+        let has_name = |shift_ms: &u64| {
+            let time =
+                i64::try_from(period.start() + shift_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+            time.is_some_and(|time| zone.to_offset_info(time).abbreviation() == name)
+        };
+        let shift_ms: u64 = [0, 3_600_000].into_iter().find(has_name)?;
+        return Some(period.start() + shift_ms..=period.end() + shift_ms);
+    }
     let completed = |template: &str| {
         let rest = template.get(text.len()..).filter(|rest| rest.starts_with([' ', ':', '.']))?;
         let time = zone.to_timestamp([text, rest].concat().parse().ok()?).ok()?;

@@ -1,6 +1,6 @@
 //! Prints the output of apps and of running activations, and leaves it out of the records that follow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use whisp_base::stable_hash::StableHasher;
 use whisp_public_api::bodies::logs::{LiveLogPage, LogLine};
@@ -10,6 +10,7 @@ use super::{
     line::{self, Format, Selection, Source},
     print_record,
     search::Search,
+    stack_trace,
     window::Range,
     written_lines,
 };
@@ -26,6 +27,8 @@ const MAX_REMEMBERED: usize = 100_000;
 #[derive(Debug, Clone)]
 pub(super) enum Start {
     Tail(u32),
+    /// Like `Tail`, but it begins earlier than in the middle of a stack trace.
+    WholeTail(u32),
     /// Milliseconds since the epoch.
     Since(u64),
     Cursor(String),
@@ -54,6 +57,10 @@ pub struct LiveLogs {
     /// Those of the previous page, which are not repeated.
     warnings: Vec<String>,
     hidden_process: Option<&'static str>,
+    /// Lines that are fetched but not printed, because earlier records may follow.
+    held: VecDeque<LogLine>,
+    /// Whether the host has lines after those.
+    has_more: bool,
     /// Lines so far.
     pub(super) count: usize,
 }
@@ -84,6 +91,8 @@ impl LiveLogs {
             heading: None,
             warnings: Vec::new(),
             hidden_process: None,
+            held: VecDeque::new(),
+            has_more: false,
             count: 0,
         }
     }
@@ -93,38 +102,61 @@ impl LiveLogs {
     /// # Errors
     /// Those of requests and of stdout. The next call prints what this one did not get.
     pub fn poll(&mut self, client: &Client) -> Result<(), Error> {
+        self.hold_page(client)?;
+        self.print_until(client, u64::MAX)
+    }
+
+    /// Prints the held lines that were written until `unix_ms`, and fetches those that follow them.
+    pub(super) fn print_until(&mut self, client: &Client, unix_ms: u64) -> Result<(), Error> {
         loop {
-            let route = self.selection.route("livelogs");
-            let page: LiveLogPage = client.get_as(&match &self.start {
-                Start::Tail(count) => route.query("tail", count),
-                Start::Since(unix_ms) => route.query("since", unix_ms),
-                Start::Cursor(cursor) => route.query("cursor", cursor),
-            })?;
-            self.selection.check_filtered(&page.lines)?;
-            page.warnings.iter().filter(|warning| !self.warnings.contains(warning)).for_each(output::warning);
-            (self.warnings, self.start) = (page.warnings, Start::Cursor(page.cursor));
-            page.lines.iter().try_for_each(|line| self.print_line(line))?;
-            if !page.more {
+            while let Some(line) = self.held.pop_front_if(|line| line::unix_ms(line) <= unix_ms) {
+                self.print_line(&line)?;
+            }
+            if !self.held.is_empty() || !self.has_more {
                 return Ok(());
             }
+            self.hold_page(client)?;
         }
     }
 
-    /// Prints the newest `limit` lines that apps wrote in `period`, and what running activations wrote in it.
-    pub(super) fn print_period(&mut self, client: &Client, period: Range, limit: usize) -> Result<(), Error> {
+    /// Fetches the next lines without printing them.
+    pub(super) fn hold_page(&mut self, client: &Client) -> Result<(), Error> {
+        let route = self.selection.route("livelogs");
+        let mut page: LiveLogPage = client.get_as(&match &self.start {
+            Start::Tail(count) => route.query("tail", count),
+            Start::WholeTail(count) => route.query("tail", count + stack_trace::MAX_LINES),
+            Start::Since(unix_ms) => route.query("since", unix_ms),
+            Start::Cursor(cursor) => route.query("cursor", cursor),
+        })?;
+        self.selection.check_filtered(&page.lines)?;
+        if let Start::WholeTail(count) = self.start {
+            stack_trace::keep_tail(&mut page.lines, count as usize);
+        }
+        page.warnings.iter().filter(|warning| !self.warnings.contains(warning)).for_each(output::warning);
+        (self.warnings, self.start, self.has_more) = (page.warnings, Start::Cursor(page.cursor), page.more);
+        self.held.extend(page.lines);
+        Ok(())
+    }
+
+    /// Fetches the newest `limit` lines that apps wrote in `period`, and what running activations wrote in it.
+    pub(super) fn hold_period(&mut self, client: &Client, period: Range, limit: usize) -> Result<(), Error> {
         if self.selection.source != Some(Source::Activations) && limit > 0 {
+            let extra: usize =
+                if matches!(self.start, Start::WholeTail(_)) { stack_trace::MAX_LINES as usize } else { 0 };
             let selection = Selection { source: Some(Source::Apps), ..self.selection.clone() };
-            let search = Search { selection, text: "", period: period.clone(), limit, cursor: None };
-            let found = search.fetch(client, MAX_PAGES)?;
-            found.lines.iter().rev().try_for_each(|line| self.print_line(line))?;
+            let search = Search { selection, text: "", period: period.clone(), limit: limit + extra, cursor: None };
+            let mut found = search.fetch(client, MAX_PAGES)?;
             found.warnings.iter().for_each(output::warning);
             if found.next.is_some() && found.lines.len() < limit {
                 output::warning("the earlier lines of apps are left out; choose a shorter period");
             }
+            found.lines.reverse();
+            stack_trace::keep_tail(&mut found.lines, limit);
+            self.held.extend(found.lines);
             self.warnings = found.warnings;
         }
         (self.start, self.period) = (Start::Tail(0), period);
-        self.poll(client)
+        self.hold_page(client)
     }
 
     fn print_line(&mut self, line: &LogLine) -> Result<(), Error> {
@@ -166,6 +198,8 @@ impl LiveLogs {
             return Ok(());
         }
         self.heading = None;
+        // The activation has ended since those lines were fetched.
+        self.held.retain(|line| line.activation_id.as_ref() != Some(&activation.activation_id));
         // The record of a task repeats lines of its app's log.
         let lines = if process.is_some() { &[] } else { self.take_unprinted(activation) };
         print_record(activation, lines, self.format)

@@ -37,9 +37,12 @@ fn visible_payload(stored: &StoredPayload) -> Result<RawJson, OmittedPayload> {
         Envelope::decode(&stored.work).ok().and_then(|envelope| envelope.work).ok_or(OmittedPayload::Unreadable)?;
     match work.input {
         Input::Own { arguments: Guarded::Plain(text), .. }
+        | Input::Delayed { arguments: Guarded::Plain(text), .. }
         | Input::Map { arguments: text, .. }
         | Input::Item { arguments: text, .. } => RawJson::parse(&text).map_err(|_| OmittedPayload::Unreadable),
-        Input::Own { arguments: Guarded::Sealed(_), .. } => Err(OmittedPayload::Encrypted),
+        Input::Own { arguments: Guarded::Sealed(_), .. } | Input::Delayed { arguments: Guarded::Sealed(_), .. } => {
+            Err(OmittedPayload::Encrypted)
+        }
         Input::Task(task) => Ok(task.annotation().value),
         Input::Fire(_) => stored.event.clone().ok_or(OmittedPayload::Unreadable),
     }

@@ -7,7 +7,6 @@ import {
   Card,
   Command,
   EmptyState,
-  LinkButton,
   Loaded,
   Notice,
   SearchField,
@@ -21,17 +20,9 @@ import { formatDateTime, formatDuration, plural, shellWord } from '../../format'
 import { links } from '../../links';
 import { setQueryParams, useRoute } from '../../router';
 import { ANY_TIME, PeriodFilter, usePeriod } from '../stats/period';
-import {
-  appWorkOf,
-  httpStatusOf,
-  isActivationId,
-  kindOf,
-  nameOf,
-  StatusBadge,
-  STATUSES,
-  timeAnnotation,
-} from './record';
-import { useActivationSearch, type Filters } from './search';
+import { IdMatch } from './IdMatch';
+import { appWorkOf, httpStatusOf, kindOf, nameOf, StatusBadge, STATUSES, timeAnnotation } from './record';
+import { useActivationSearch, useDebounced, type Filters } from './search';
 
 const NO_FILTERS: Filters = { name: '', q: '', status: '', httpStatus: '', cold: '', minDuration: '' };
 const NOT_ALL_RECORDED =
@@ -84,7 +75,7 @@ const APP_WORK = titleColumn('Request or task', (record) => appWorkOf(record) ??
 const COLUMNS: Column<ActivationSummary>[] = [
   { header: 'Status', width: 156, narrowWidth: 140, cell: (record) => <StatusBadge record={record} /> },
   { header: 'HTTP', width: 60, secondary: true, cell: httpStatusOf },
-  { header: 'Started', width: 190, narrowWidth: 94, cell: (record) => <Timestamp ms={record.start} /> },
+  { header: 'Started', width: 220, narrowWidth: 112, cell: (record) => <Timestamp ms={record.start} /> },
   { header: 'Kind', width: 110, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
   {
     // IDs begin with a timestamp, so only their ends differ.
@@ -130,18 +121,12 @@ export function ActivationList({ action, isApp }: { action?: string; isApp?: boo
     void search.fetchNextPage();
   }
 
-  const id = chosen.q.trim();
-  const empty = isActivationId(id) ? (
-    <EmptyState
-      icon="activation"
-      title="That is an activation ID"
-      action={<LinkButton href={links.activation(id)}>Open the activation</LinkButton>}
-    />
+  const id = useDebounced(chosen.q.trim());
+  const clear = isFiltered && <Button onPress={clearFilters}>Clear filters</Button>;
+  const empty = id ? (
+    <IdMatch id={id} clear={clear} />
   ) : isFiltered || search.hasNextPage ? (
-    <EmptyState
-      title="No activations match"
-      action={isFiltered && <Button onPress={clearFilters}>Clear filters</Button>}
-    >
+    <EmptyState title="No activations match" action={clear}>
       {NOT_ALL_RECORDED}
     </EmptyState>
   ) : (

@@ -8,9 +8,11 @@ import { formatDateTime, formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { Attempts } from '../dead-letters/letter';
 import { usePageOf } from '../references';
+import { JobNotice } from './JobNotice';
 import { Logs } from './Logs';
 import { activationQuery } from './query';
-import { hasSteps, httpStatusOf, isTrigger, kindOf, nameOf, StatusBadge, timeAnnotation } from './record';
+import { hasSteps, httpStatusOf, isTrigger, kindOf, nameOf, requestOf, StatusBadge, timeAnnotation } from './record';
+import { AppOutput, RequestFacts } from './Request';
 import { RuleOutcomes } from './RuleOutcomes';
 import { StreamStats } from '../streams/StreamStats';
 import { Unrecorded } from './Unrecorded';
@@ -112,6 +114,7 @@ function Summary({ record }: { record: Activation }) {
   const limits = annotation(record, 'limits') as { memory: number; timeout: number } | undefined;
   return (
     <>
+      {annotation(record, 'nextAttempt') !== undefined && <JobNotice id={record.activationId} />}
       <Stats>
         <Stat label="Started" value={<Time ms={record.start} />} hint={formatDateTime(record.start)} />
         <Stat
@@ -134,11 +137,13 @@ function Summary({ record }: { record: Activation }) {
           hint={`Version ${record.version} · ${limits ? `${limits.memory} MB` : MISSING}`}
         />
       </Stats>
+      <RequestFacts record={record} />
       <StreamStats record={record} />
       <Attempts record={record} />
       {hasSteps(record) && <Waterfall record={record} />}
       {result}
-      {!hasSteps(record) && (
+      {requestOf(record) && <AppOutput record={record} />}
+      {!hasSteps(record) && !requestOf(record) && (
         <Card title="Logs" flush>
           <Logs lines={record.logs} />
         </Card>

@@ -105,7 +105,12 @@ export function ActiveList() {
   );
 }
 
-export function CancelDialog({ active, onClose }: { active: ActiveActivation; onClose: () => void }) {
+interface CancelDialogProps {
+  active: Pick<ActiveActivation, 'activationId' | 'name'>;
+  onClose: () => void;
+}
+
+export function CancelDialog({ active, onClose }: CancelDialogProps) {
   return (
     <ConfirmDialog
       title={`Cancel ${active.name}?`}

@@ -2,7 +2,7 @@ import { useMemo, useState, type ReactNode } from 'react';
 
 import { matcher } from '../../api/entities';
 import { Button, CopyButton, SearchField } from '../../components';
-import { formatCount, formatTime, plural } from '../../format';
+import { formatCount, formatLogTime, plural } from '../../format';
 import { classOf, parseAnsi, type Span, type Style } from './ansi';
 
 const LINES_PER_STEP = 1000;
@@ -92,7 +92,7 @@ export function Line({ line: { stamp, stream, spans }, origin }: { line: Omit<Lo
     <div className={LINE_CLASSES[stream] ?? 'log-line'}>
       {!Number.isNaN(ms) && (
         <span className="log-time" title={`${stamp} ${stream}`}>
-          {formatTime(ms)}.{String(ms % 1000).padStart(3, '0')}
+          {formatLogTime(ms)}
         </span>
       )}
       {origin}

@@ -1,10 +1,12 @@
 import { useQuery } from '@tanstack/react-query';
 
+import { annotation } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
-import type { Activation } from '../../api/types';
+import type { Activation, ActivationSummary } from '../../api/types';
 import { Card, Loaded } from '../../components';
 import { formatDuration } from '../../format';
 import { links } from '../../links';
+import { lookUpId } from './lookup';
 import { hasSteps, isActivationId, nameOf, statusOf, timeAnnotation } from './record';
 
 const MAX_STEPS = 300;
@@ -15,7 +17,7 @@ interface Step {
   id: string;
   depth: number;
   /** `undefined` if it has expired or was not stored. */
-  record?: Activation;
+  record?: ActivationSummary;
 }
 
 /** The steps of a sequence or composition on a common time axis, with nested ones indented. */
@@ -107,7 +109,7 @@ function Chart({ steps }: { steps: Step[] }) {
   );
 }
 
-function endOf(record: Activation): number {
+function endOf(record: ActivationSummary): number {
   return record.end ?? record.start;
 }
 
@@ -128,7 +130,22 @@ async function loadSteps(
     const nested = record && hasSteps(record) ? await loadSteps(record, depth + 1, budget, signal) : [];
     // Logs and results can be megabytes, and the chart needs neither.
     const brief = record && { ...record, logs: [], response: { ...record.response, result: undefined } };
-    return [{ id, depth, record: brief }, ...nested];
+    const failed = record ? await loadEarlierAttempts(record, depth, budget, signal) : [];
+    return [...failed, { id, depth, record: brief }, ...nested];
   });
   return (await Promise.all(subtrees)).flat();
+}
+
+/** A parent's logs name only the last attempt of each step. */
+async function loadEarlierAttempts(
+  last: Activation,
+  depth: number,
+  budget: { left: number },
+  signal: AbortSignal,
+): Promise<Step[]> {
+  if (annotation(last, 'retryOf') === undefined) return [];
+  const { attempts } = await lookUpId(last.activationId, signal);
+  const earlier = attempts.filter(({ activationId }) => activationId !== last.activationId).slice(0, budget.left);
+  budget.left -= earlier.length;
+  return earlier.map((record) => ({ id: record.activationId, depth, record }));
 }

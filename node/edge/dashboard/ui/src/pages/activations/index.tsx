@@ -4,6 +4,7 @@ import { useRoute } from '../../router';
 import { ActivationList } from './ActivationList';
 import { ActivationPage } from './ActivationPage';
 import { ActiveList } from './ActiveList';
+import { DelayedList } from './DelayedList';
 import { OrderingKeyList } from './OrderingKeyList';
 
 /** The last segments of the pages of active activations and ordering keys, which no ID can equal. */
@@ -20,6 +21,7 @@ export function ActivationsSection() {
         description="Activations that have not ended, oldest first."
       >
         <ActiveList />
+        <DelayedList />
       </Page>
     );
   }

@@ -7,34 +7,37 @@ import { Badge, Button, Card, FormDialog, Item, Items, LinkButton, Notice, Time 
 import { formatCount } from '../../format';
 import { useAppsWithStatus } from '../apps/api';
 import { MissingNodes } from '../apps/Status';
+import type { DeadLetter } from '../dead-letters/letter';
 import { useCalledLinks } from '../references';
 import { useSchedules } from '../schedules/api';
 import { useFeeds } from '../triggers/feeds';
 import { useFailedCalls } from './failedCalls';
 import { LastFailure, useIncidents } from './incidents';
-import { findProblems, type Problem } from './problems';
+import { findProblems, MAX_DEAD_LETTERS, type Problem } from './problems';
+import { rank, type RankedProblem } from './ranking';
 
-const SHOWN_AT_FIRST = 8;
-const DEAD_LETTERS = { query: { count: true }, refetchInterval: 10_000 };
+const SHOWN_AT_FIRST = 3;
+const DEAD_LETTERS = { query: { limit: MAX_DEAD_LETTERS }, refetchInterval: 10_000 };
 
 /** The namespace's problems. It says that there are none only if every source has answered. */
 export function Attention() {
   const role = useRole();
   const mayReadLetters = !useRefusal('deployer') && role !== undefined;
-  const letters = useApi<{ count: number }>(apiPath('dead-letters'), { ...DEAD_LETTERS, enabled: mayReadLetters });
+  const letters = useApi<DeadLetter[]>(apiPath('dead-letters'), { ...DEAD_LETTERS, enabled: mayReadLetters });
   const apps = useAppsWithStatus();
   const feeds = useFeeds();
   const schedules = useSchedules();
   const incidents = useIncidents();
   const calls = useFailedCalls();
-  const problems = findProblems({
+  const found = findProblems({
     apps: apps.data,
     feeds: feeds.data,
     schedules: schedules.data,
     incidents: incidents.data,
     calls: calls.data,
-    deadLetters: letters.data?.count,
+    deadLetters: letters.data,
   });
+  const problems = rank(found, calls.data);
 
   const named = { apps, feeds, schedules, calls, 'background work': incidents, 'dead letters': letters };
   const sources = Object.entries(named);
@@ -58,7 +61,7 @@ export function Attention() {
   );
 }
 
-function ProblemList({ problems }: { problems: Problem[] }) {
+function ProblemList({ problems }: { problems: RankedProblem[] }) {
   const [showsAll, setShowsAll] = useState(false);
   const [dismissed, setDismissed] = useState<string>();
   const shown = showsAll ? problems : problems.slice(0, SHOWN_AT_FIRST);
@@ -66,36 +69,13 @@ function ProblemList({ problems }: { problems: Problem[] }) {
   return (
     <Card title="Needs attention" flush>
       <Items label="Needs attention">
-        {shown.map(({ tone, subject, name, href, callsHref, summary, error, time, activationId, incident }, index) => (
-          <Item
-            key={index}
-            title={name}
-            href={subject === 'Function' ? linkTo(name) : href}
-            badges={
-              <>
-                <Badge tone={tone} dot>
-                  {subject}
-                </Badge>
-                <span className="hint">{time != null && <Time ms={time} />}</span>
-              </>
-            }
-            error={error}
-            actions={
-              (callsHref ?? activationId ?? incident) && (
-                <>
-                  {callsHref && <LinkButton href={callsHref}>Failed calls</LinkButton>}
-                  {activationId && <LastFailure id={activationId} />}
-                  {incident && (
-                    <Button needs="deployer" aria-label={`Dismiss ${name}`} onPress={() => setDismissed(incident)}>
-                      Dismiss
-                    </Button>
-                  )}
-                </>
-              )
-            }
-          >
-            <p className="muted">{summary}</p>
-          </Item>
+        {shown.map((problem) => (
+          <ProblemItem
+            key={problem.key}
+            problem={problem}
+            href={problem.subject === 'Function' ? linkTo(problem.name) : problem.href}
+            onDismiss={setDismissed}
+          />
         ))}
       </Items>
       {shown.length < problems.length && (
@@ -106,6 +86,57 @@ function ProblemList({ problems }: { problems: Problem[] }) {
       {dismissed && <Dismiss name={dismissed} onClose={() => setDismissed(undefined)} />}
     </Card>
   );
+}
+
+interface ProblemItemProps {
+  problem: RankedProblem;
+  href?: string;
+  onDismiss: (incident: string) => void;
+}
+
+function ProblemItem({ problem, href, onDismiss }: ProblemItemProps) {
+  const { tone, subject, name, callsHref, summary, error, time, activationId, incident, related } = problem;
+  return (
+    <Item
+      title={name}
+      href={href}
+      badges={
+        <>
+          <Badge tone={tone} dot>
+            {subject}
+          </Badge>
+          <span className="hint">{time != null && <Time ms={time} />}</span>
+        </>
+      }
+      error={error}
+      actions={
+        (callsHref ?? activationId ?? incident) && (
+          <>
+            {callsHref && <LinkButton href={callsHref}>Failed calls</LinkButton>}
+            {activationId && <LastFailure id={activationId} />}
+            {incident && (
+              <Button needs="deployer" aria-label={`Dismiss ${name}`} onPress={() => onDismiss(incident)}>
+                Dismiss
+              </Button>
+            )}
+          </>
+        )
+      }
+    >
+      <p className="muted">
+        {summary}
+        {related.map((other) => (
+          <Related key={other.key} problem={other} mainName={name} />
+        ))}
+      </p>
+    </Item>
+  );
+}
+
+function Related({ problem: { name, summary, href, callsHref }, mainName }: { problem: Problem; mainName: string }) {
+  const text = name === mainName ? summary : `${name}: ${summary}`;
+  const target = callsHref ?? href;
+  return <> {target ? <a href={target}>{text}</a> : text}</>;
 }
 
 function Dismiss({ name, onClose }: { name: string; onClose: () => void }) {

@@ -17,11 +17,17 @@ export interface FailedCalls {
   isFromRecords: boolean;
 }
 
+export interface RecentFailures {
+  functions: FailedCalls[];
+  /** The failed requests and tasks of each app. */
+  apps: Map<string, number>;
+}
+
 export function useFailedCalls() {
   return useQuery({ queryKey: ['failed calls'], queryFn: ({ signal }) => read(signal), refetchInterval: RELOAD_MS });
 }
 
-async function read(signal: AbortSignal): Promise<FailedCalls[]> {
+async function read(signal: AbortSignal): Promise<RecentFailures> {
   const stats = await readStats({ since: Date.now() - LAST_HOUR.span, step: LAST_HOUR.step }, signal);
   // Apps report their own health.
   const failing = entriesOf(stats).filter((entry) => errorsOf(entry) > 0 && !isOfApp(entry));
@@ -34,7 +40,9 @@ async function read(signal: AbortSignal): Promise<FailedCalls[]> {
     const version = 'version' in figures ? figures.version : undefined;
     found.push({ name: entry.name, errors: errorsOf(figures), calls: figures.activations, version, isFromRecords });
   }
-  return found;
+  const apps = new Map<string, number>();
+  for (const entry of stats.actions.filter(isOfApp)) apps.set(entry.name, (apps.get(entry.name) ?? 0) + errorsOf(entry));
+  return { functions: found, apps };
 }
 
 async function sinceUpdate(entry: Entry, since: number, signal: AbortSignal) {

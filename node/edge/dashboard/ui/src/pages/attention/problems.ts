@@ -1,18 +1,23 @@
-/** Decides what needs attention. Several sources can report one problem, which is then listed once. */
+/** Collects what needs attention. Several sources can report one problem, which is then listed once. */
 import { formatCount, formatDateTime, plural } from '../../format';
 import { links } from '../../links';
 import { href } from '../../router';
 import type { App } from '../apps/api';
 import { isFailure } from '../apps/StateBadge';
+import type { DeadLetter } from '../dead-letters/letter';
 import { processOf, type Schedule } from '../schedules/api';
 import { stallReason } from '../triggers/feedStatus';
 import type { Feed } from '../triggers/types';
-import type { FailedCalls } from './failedCalls';
+import type { FailedCalls, RecentFailures } from './failedCalls';
 import { failedCallsOf, type OpenIncident } from './incidents';
 
 export interface Problem {
   /** The same for all reports of one problem. */
   key: string;
+  /** The function or app that has to be mended, if any. */
+  culprit?: string;
+  /** How many calls have failed, as far as its source knows. */
+  failures?: number;
   tone: 'danger' | 'warning';
   subject: 'App' | 'Schedule' | 'Feed' | 'Function' | 'Rule' | 'Work' | 'Notification';
   name: string;
@@ -28,26 +33,29 @@ export interface Problem {
   incident?: string;
 }
 
+/** Only so many dead letters are read, the newest. */
+export const MAX_DEAD_LETTERS = 200;
+
 /** A source is absent until it is loaded. */
 interface Sources {
   apps?: App[];
   feeds?: Map<string, Feed>;
   schedules?: Schedule[];
   incidents?: OpenIncident[];
-  calls?: FailedCalls[];
-  deadLetters?: number;
+  calls?: RecentFailures;
+  deadLetters?: DeadLetter[];
 }
 
-/** Failures come before warnings. */
+/** Those of the sources that say the most come first. */
 export function findProblems(sources: Sources): Problem[] {
-  const { apps = [], feeds, schedules = [], incidents = [], calls = [], deadLetters = 0 } = sources;
+  const { apps, feeds, schedules = [], incidents = [], calls, deadLetters = [] } = sources;
   // An earlier source says more about a problem than a later one.
   const reports = [
-    apps.flatMap(ofHealth),
+    (apps ?? []).flatMap(ofHealth),
     [...(feeds?.values() ?? [])].flatMap(ofFeed),
     schedules.flatMap((schedule) => ofSchedule(schedule, incidents)),
     incidents.map((incident) => ofIncident(incident, apps)).sort((a, b) => a.key.localeCompare(b.key)),
-    calls.map(ofCalls),
+    (calls?.functions ?? []).map(ofCalls),
     ofDeadLetters(deadLetters),
   ];
   const problems: Problem[] = [];
@@ -55,16 +63,17 @@ export function findProblems(sources: Sources): Problem[] {
     const known = new Set(problems.map(({ key }) => key));
     problems.push(...report.filter(({ key }) => !known.has(key)));
   }
-  return problems.sort((a, b) => Number(b.tone === 'danger') - Number(a.tone === 'danger'));
+  return problems;
 }
 
 const workKey = (name: string, process?: string | null) => `work:${name}:${process ?? ''}`;
-const aboutApp = (name: string) => ({ key: `app:${name}`, subject: 'App', name, href: links.app(name) }) as const;
+const aboutApp = (name: string) =>
+  ({ key: `app:${name}`, culprit: name, subject: 'App', name, href: links.app(name) }) as const;
 const aboutFeed = (name: string) =>
   ({ key: `feed:${name}`, subject: 'Feed', name, href: links.trigger(name) }) as const;
 const aboutSchedule = (name: string) =>
   ({ ...aboutFeed(name), subject: 'Schedule', href: links.schedules(name) }) as const;
-const aboutFunction = (name: string) => ({ key: workKey(name), subject: 'Function', name }) as const;
+const aboutFunction = (name: string) => ({ key: workKey(name), culprit: name, subject: 'Function', name }) as const;
 
 function ofHealth({ name, status }: App): Problem[] {
   if (!status?.reason) return [];
@@ -93,12 +102,15 @@ function ofSchedule(schedule: Schedule, incidents: OpenIncident[]): Problem[] {
   const key = incident ? workKey(incident.name, incident.process) : (keys[0] ?? name);
   const summary = incident && incident.count > 1 ? `${plural(incident.count, 'run')} failed.` : 'Its last run failed.';
   const error = lastRun.error ?? incident?.message;
-  return [{ ...about, key, tone: 'danger', summary, error, time: lastRun.end, activationId: lastRun.id }];
+  const cause = { key, culprit: incident?.name ?? targets[0], failures: incident?.count ?? 1 };
+  return [{ ...about, ...cause, tone: 'danger', summary, error, time: lastRun.end, activationId: lastRun.id }];
 }
 
-function ofIncident(incident: OpenIncident, apps: App[]): Problem {
+function ofIncident(incident: OpenIncident, apps?: App[]): Problem {
   const { kind, name, process, summary, count, last, message, activationId } = incident;
-  const details = { tone: 'danger', error: message, time: last, activationId, incident: name } as const;
+  const failures = kind === 'work' || kind === 'calls' ? count : 0;
+  const isApp = apps?.some((app) => app.name === name);
+  const details = { tone: 'danger', failures, error: message, time: last, activationId, incident: name } as const;
   const processes = { ...details, ...aboutApp(name), href: links.app(name, { tab: 'processes' }) };
   switch (kind) {
     case 'work':
@@ -106,7 +118,7 @@ function ofIncident(incident: OpenIncident, apps: App[]): Problem {
         ? { ...processes, key: workKey(name, process), summary: `The task ${process} failed ${plural(count, 'time')}.` }
         : { ...details, ...aboutFunction(name), summary: `${plural(count, 'background call')} failed.` };
     case 'calls': {
-      const about = apps.some((app) => app.name === name) ? aboutApp(name) : aboutFunction(name);
+      const about = isApp ? aboutApp(name) : aboutFunction(name);
       const summary = `Its calls have been failing since ${formatDateTime(incident.since)}.`;
       return { ...details, ...about, summary, callsHref: failedCallsOf(incident) };
     }
@@ -119,8 +131,11 @@ function ofIncident(incident: OpenIncident, apps: App[]): Problem {
       // Any other process is the feed of an app's schedule.
       if (process) return { ...processes, key: `feed:${name}:${process}`, summary: 'A schedule has stalled.' };
       return { ...details, ...aboutFeed(name), summary: 'It has stalled.' };
-    case 'rollout':
-      return { ...details, ...aboutApp(name), key: `rollout:${name}`, summary: 'Its last rollout failed.' };
+    case 'rollout': {
+      const rollout = { ...details, ...aboutApp(name), key: `rollout:${name}` };
+      if (isApp === false) return { ...rollout, href: undefined, summary: 'Its first deployment failed.' };
+      return { ...rollout, summary: 'Its last rollout failed.' };
+    }
     case 'notification':
       return { ...details, key: `notification:${name}`, subject: 'Notification', name, summary };
     case 'app':
@@ -138,9 +153,12 @@ function ofCalls({ name, errors, calls, version, isFromRecords }: FailedCalls): 
   return { ...aboutFunction(name), tone: 'warning', summary, callsHref: links.failedCalls({ name, range: '1h' }) };
 }
 
-function ofDeadLetters(count: number): Problem[] {
-  if (count === 0) return [];
-  const name = plural(count, 'dead letter');
-  const summary = 'This work has used up its retries. Redrive or delete it.';
-  return [{ key: 'dead letters', tone: 'warning', subject: 'Work', name, href: href(['dead-letters']), summary }];
+function ofDeadLetters(letters: DeadLetter[]): Problem[] {
+  const atLeast = letters.length >= MAX_DEAD_LETTERS ? 'at least ' : '';
+  return [...new Set(letters.map(({ action }) => action))].map((name) => {
+    const count = letters.filter(({ action }) => action === name).length;
+    const summary = `It has ${atLeast}${plural(count, 'dead letter')} to redrive or delete.`;
+    const about = { key: `dead letters:${name}`, culprit: name, subject: 'Work', name } as const;
+    return { ...about, tone: 'warning', failures: count, href: href(['dead-letters']), summary };
+  });
 }

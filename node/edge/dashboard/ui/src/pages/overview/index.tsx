@@ -10,6 +10,7 @@ import { useStats } from '../stats/api';
 import { Coverage } from '../stats/Coverage';
 import { Metrics } from '../stats/Metrics';
 import { RangePicker, useRange } from '../stats/period';
+import { Refusals } from '../stats/Refusals';
 import { ActionTraffic } from './ActionTraffic';
 import { AppTraffic } from './AppTraffic';
 
@@ -21,6 +22,7 @@ export function OverviewSection() {
     <Page title="Overview" actions={<RangePicker />}>
       <Attention />
       <Coverage stats={stats.data} />
+      <Refusals stats={stats.data} />
       <Loaded query={stats}>
         {(data) =>
           data.total.activations === 0 ? (

@@ -7,6 +7,7 @@ import { figureColumns, secondary } from './columns';
 import { Coverage } from './Coverage';
 import { Metrics } from './Metrics';
 import { RangePicker, useRange } from './period';
+import { Refusals } from './Refusals';
 
 /** The figures of one function or app. `idleAction` is offered if it had no calls. */
 export function Traffic({ scope, idleAction }: { scope: Scope; idleAction?: ReactNode }) {
@@ -20,6 +21,7 @@ export function Traffic({ scope, idleAction }: { scope: Scope; idleAction?: Reac
         <RangePicker />
       </div>
       <Coverage stats={query.data} />
+      <Refusals stats={query.data} />
       <Loaded query={query}>
         {(stats) =>
           stats.total.activations === 0 ? (

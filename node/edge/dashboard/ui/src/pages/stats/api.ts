@@ -62,6 +62,8 @@ export interface ActivationStats {
   actions: Entry[];
   sequences?: Entry[];
   versions?: VersionFigures[];
+  /** The requests for web actions that were refused before they ran, by HTTP status. */
+  refusals?: { name: string; statuses: Record<string, number> }[];
 }
 
 export function readStats(query: Query, signal: AbortSignal): Promise<ActivationStats> {

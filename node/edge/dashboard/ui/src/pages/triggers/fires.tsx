@@ -56,7 +56,7 @@ export function FireCard({ trigger }: { trigger: string }) {
 }
 
 const COLUMNS: Column<Activation>[] = [
-  { header: 'Time', cell: (fire) => formatDateTime(fire.start), width: 190 },
+  { header: 'Time', cell: (fire) => formatDateTime(fire.start), width: 230 },
   { header: 'Outcome', cell: (fire) => <FireOutcome record={fire} />, width: 130 },
   {
     header: 'Payload',

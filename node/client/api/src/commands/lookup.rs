@@ -1,0 +1,50 @@
+//! `lookup`: tells what became of an activation, a fire, a map or a request.
+//!
+//! `job` asks the host and waits, `progress` words the state of a job, and `report` prints the whole story.
+
+pub(crate) mod job;
+pub(crate) mod progress;
+mod report;
+
+use clap::builder::NonEmptyStringValueParser;
+use whisp_public_api::bodies::lookup::JobState;
+
+use self::job::Job;
+use crate::{Connection, Error, output};
+
+/// The exit code of `action invoke` for an action that has failed.
+const FAILED: u8 = 246;
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// The ID of an activation, a fire or a map, the X-Request-ID of a response, or the code of an error
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    id: String,
+    /// Wait until the job has ended, with all its attempts and steps, and exit with 246 if it has failed
+    #[arg(short, long)]
+    wait: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Arguments {
+    pub fn run(self) -> Result<(), Error> {
+        let (client, id) = (self.connection.client()?, self.id.trim());
+        let job = if self.wait { Job::await_end(&client, id) } else { Job::find(&client, id) };
+        let job = job.map_err(|error| error.context(format!("Unable to look up '{id}'")))?;
+        if self.connection.json {
+            output::line(&output::pretty(&job.json))?;
+        } else {
+            report::print(&client, &job)?;
+        }
+        match (job.state(), job.attempts.last()) {
+            _ if !self.wait => Ok(()),
+            (Some(JobState::Ended), Some(last)) if last.status_code == 0 => Ok(()),
+            (Some(JobState::Ended), _) => Err(Error::Reported(FAILED)),
+            (None, _) => {
+                Err(Error::Failed(format!("--wait does not follow a map; use `whisp map results {} --follow`", job.id)))
+            }
+            (Some(_), _) => Err(Error::Failed("The job has ended, but its outcome has no record".to_owned())),
+        }
+    }
+}

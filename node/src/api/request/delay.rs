@@ -1,0 +1,131 @@
+//! The parameters `delay` and `at`, with which a call starts later.
+
+use protocol::delay::{LEVEL, MAX_DELAY_MS};
+use whisp_base::{clock, units::HumanDuration};
+use whisp_entities::auth::AdmittedInput;
+use whisp_invoke::{DelayedCalls, Invocation, InvocationError};
+
+use super::{
+    error::ApiError,
+    extract::{Call, Query},
+    idempotency::{Bound, KeyedRequest},
+};
+
+const LOG_TARGET: &str = "node::api::delay";
+const UNCONFIRMED: &str = "The delayed call was not confirmed in time, and may still run. With an idempotency key, such \
+    a request can be repeated safely.";
+/// A smaller number is far more likely a time in seconds than one before 1973.
+const MIN_UNIX_MS: u64 = 100_000_000_000;
+
+/// When a call is to start, in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delay {
+    After(u64),
+    /// Since the epoch.
+    At(u64),
+}
+
+impl Delay {
+    /// # Errors
+    /// 400 unless the query has exactly one of the two parameters, within a year · 400 until the cluster is finalized.
+    pub fn of(call: &Call) -> Result<Self, ApiError> {
+        if call.query.boolean("blocking", false)? {
+            return Err(ApiError::query("blocking", "a delayed call cannot be blocking"));
+        }
+        let delay = Self::parse(&call.query, clock::unix_ms())?;
+        call.state.groups.require_level(LEVEL, "Delayed calls need")?;
+        Ok(delay)
+    }
+
+    fn parse(query: &Query, now_ms: u64) -> Result<Self, ApiError> {
+        let after: Option<HumanDuration> = query.parsed_unless_absent("delay", "a duration such as 90s, 3h or 7d")?;
+        let at: Option<String> = query.parsed_unless_absent("at", "a time")?;
+        let (name, delay) = match (after, at) {
+            (Some(after), None) => ("delay", Self::After(after.0.as_millis() as u64)),
+            (None, Some(at)) => ("at", Self::At(parse_time(&at)?)),
+            _ => return Err(ApiError::bad_request("A delayed call needs either the parameter `delay` or `at`.")),
+        };
+        if delay.due_ms(now_ms) - now_ms > MAX_DELAY_MS {
+            return Err(ApiError::query(name, "a call can be delayed by at most 366 days"));
+        }
+        Ok(delay)
+    }
+
+    /// A time that has passed means now.
+    fn due_ms(self, now_ms: u64) -> u64 {
+        match self {
+            Self::After(ms) => now_ms.saturating_add(ms),
+            Self::At(unix_ms) => unix_ms.max(now_ms),
+        }
+    }
+
+    /// Makes a repeat of `keyed` with another delay, or without one, a different request.
+    pub fn bind<'a>(delay: Option<&Self>, keyed: KeyedRequest<'a>) -> KeyedRequest<'a> {
+        // These texts are part of stored hashes.
+        match delay {
+            Some(Self::After(ms)) => keyed.with_terms(&format!("delay={ms}")),
+            Some(Self::At(unix_ms)) => keyed.with_terms(&format!("at={unix_ms}")),
+            None => keyed,
+        }
+    }
+
+    /// # Errors
+    /// 422 · 429 the namespace has too many delayed calls · 503.
+    pub async fn accept(
+        &self,
+        call: &Call,
+        invocation: AdmittedInput<Invocation>,
+        keyed: Option<&KeyedRequest<'_>>,
+    ) -> Result<Bound, ApiError> {
+        // While clocks are disputed, a delay counts from the latest one, so that the call starts early by none.
+        let now_ms: u64 = if matches!(self, Self::After(_)) { clock::latest_ms() } else { clock::unix_ms() };
+        let (calls, quota) = (DelayedCalls(&call.state.invoker), &call.state.services()?.delay_quota);
+        let outcome = calls.accept(invocation, self.due_ms(now_ms), keyed.map(KeyedRequest::claim), quota).await;
+        match (keyed, outcome) {
+            (Some(keyed), outcome) => keyed.accepted(outcome),
+            (None, Ok(id)) => Ok(Bound { id, is_replay: false }),
+            (None, Err(InvocationError::NotRecorded(reason))) => {
+                tracing::warn!(target: LOG_TARGET, reason, "failed to confirm a delayed call");
+                Err(ApiError::unavailable(UNCONFIRMED))
+            }
+            (None, Err(error)) => Err(error.into()),
+        }
+    }
+}
+
+fn parse_time(text: &str) -> Result<u64, ApiError> {
+    // A query decodes the plus of an offset as a space.
+    let timestamp = || text.replace(' ', "+").parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok();
+    let unix_ms: Option<u64> = text.parse().ok().or_else(timestamp);
+    let expected = "it must be a time such as 2030-01-31T12:00:00Z, or milliseconds since the epoch";
+    unix_ms.filter(|unix_ms| *unix_ms >= MIN_UNIX_MS).ok_or_else(|| ApiError::query("at", expected))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_893_456_000_000;
+
+    fn due_after(query: &str) -> Option<u64> {
+        Delay::parse(&Query::parse(query), NOW).ok().map(|delay| delay.due_ms(NOW) - NOW)
+    }
+
+    #[test]
+    fn a_call_is_due_within_a_year_and_never_in_the_past() {
+        for (query, ms) in [
+            ("delay=1.5s", 1500),
+            ("delay=0", 0),
+            ("delay=366d", MAX_DELAY_MS),
+            ("at=1893456000007", 7),
+            ("at=2030-01-01T02:00:01+02:00", 1000),
+            ("at=2020-01-01T00:00:00Z", 0),
+        ] {
+            assert_eq!(due_after(query), Some(ms), "{query}");
+        }
+        let wrong = ["", "delay=", "delay=5", "delay=-1s", "delay=367d", "delay=1s&at=1893456000007", "at=1893456000"];
+        for query in wrong.into_iter().chain(["at=2030-01-01T00:00:00", "at=2032-01-01T00:00:00Z", "delay=1s&at="]) {
+            assert_eq!(due_after(query), None, "{query}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads delayed calls.
+
+use std::ops::ControlFlow;
+
+use protocol::delay::{DelayedPage, DelayedQuery, DelayedSelection, DelayedSize};
+
+use crate::{
+    apply::{self, ReadState, activations::delayed},
+    error::StoreError,
+    key_spaces::{DelayedCalls, DelayedQueues},
+};
+
+/// Names have no index, so a selection by name passes over the namespace's other calls, which its limit bounds.
+pub(crate) fn page(state: &impl ReadState, query: &DelayedQuery) -> Result<DelayedPage, StoreError> {
+    let DelayedQuery { namespace, selection, skip, limit } = query;
+    let size = apply::get::<DelayedQueues>(state, namespace)?.map(|queue| queue.size).unwrap_or_default();
+    let mut page = DelayedPage { calls: Vec::new(), size };
+    let (name, after) = match selection {
+        DelayedSelection::All => (None, None),
+        DelayedSelection::Name { name, after } => (Some(name.as_str()), *after),
+        DelayedSelection::Id(id) => {
+            page.calls.extend(apply::get::<DelayedCalls>(state, &(namespace.clone(), *id))?.map(|call| (*id, call)));
+            return Ok(page);
+        }
+        DelayedSelection::Count(name) => return Ok(DelayedPage { size: size_of_name(state, query, name)?, ..page }),
+    };
+    let mut to_skip: u32 = *skip;
+    delayed::visit_calls(state, namespace, after, |id, call| {
+        if page.calls.len() >= *limit as usize {
+            return ControlFlow::Break(());
+        }
+        match name.is_none_or(|name| name == &*call.name) {
+            true if to_skip > 0 => to_skip -= 1,
+            true => page.calls.push((id, call)),
+            false => {}
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(page)
+}
+
+fn size_of_name(state: &impl ReadState, query: &DelayedQuery, name: &str) -> Result<DelayedSize, StoreError> {
+    let mut size = DelayedSize::default();
+    delayed::visit_calls(state, &query.namespace, None, |_, call| {
+        if &*call.name == name {
+            size = DelayedSize { count: size.count + 1, bytes: size.bytes + call.bytes };
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(size)
+}
+
+/// When the first call is due whose namespace has room in its backlog.
+pub(crate) fn next_due_ms(state: &impl ReadState, backlog_limit: u32) -> Result<Option<u64>, StoreError> {
+    let mut next: Option<u64> = None;
+    delayed::visit_ready(state, backlog_limit, |due_ms, _, _| {
+        next = Some(due_ms);
+        ControlFlow::Break(())
+    })?;
+    Ok(next)
+}
