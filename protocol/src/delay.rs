@@ -92,3 +92,12 @@ pub struct DelayedPage {
     /// The size of all calls of the namespace, or of those that [`DelayedSelection::Count`] names.
     pub size: DelayedSize,
 }
+
+/// When a shard's next delayed calls are due.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DelayedDueTimes {
+    /// The first call of the namespaces whose backlog has room.
+    pub with_room_ms: Option<u64>,
+    /// The first call of all, if the backlog of its namespace is full.
+    pub without_room_ms: Option<u64>,
+}

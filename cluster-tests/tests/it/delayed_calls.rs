@@ -73,6 +73,18 @@ fn a_call_outlasts_a_full_backlog_and_a_crash_and_runs_the_version_of_its_start(
 }
 
 #[test]
+fn a_call_starts_when_running_work_leaves_the_full_backlog() {
+    let node = start("[activations]\nbacklog = 1\n");
+    let api = node.api();
+    put(&api, "remind", json!(null), json!({}));
+    for (run_ms, query) in [(1000, "delay=1ms"), (500, "delay=1500ms")] {
+        let holder = api.fire("remind", &json!({ "simulate": { "after_ms": run_ms } }));
+        let record = api.record(&delay(&api, "remind", query), TIMEOUT);
+        assert!(record["start"].as_u64() >= api.record(&holder, TIMEOUT)["end"].as_u64(), "{record}");
+    }
+}
+
+#[test]
 fn keys_quotas_and_owners_are_checked() {
     let node = start("[delayed_calls]\nmax_count = 2\n");
     let api = Api::new(node.address(), &node.create_user("alice"));

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use protocol::delay::{DelayedPage, DelayedQuery, DelayedSelection, DelayedSize};
+use protocol::delay::{DelayedDueTimes, DelayedPage, DelayedQuery, DelayedSelection, DelayedSize};
 
 use crate::{
     apply::{self, ReadState, activations::delayed},
@@ -50,12 +50,15 @@ fn size_of_name(state: &impl ReadState, query: &DelayedQuery, name: &str) -> Res
     Ok(size)
 }
 
-/// When the first call is due whose namespace has room in its backlog.
-pub(crate) fn next_due_ms(state: &impl ReadState, backlog_limit: u32) -> Result<Option<u64>, StoreError> {
-    let mut next: Option<u64> = None;
-    delayed::visit_ready(state, backlog_limit, |due_ms, _, _| {
-        next = Some(due_ms);
-        ControlFlow::Break(())
+pub(crate) fn due_times(state: &impl ReadState, backlog_limit: u32) -> Result<DelayedDueTimes, StoreError> {
+    let mut times = DelayedDueTimes::default();
+    delayed::visit_timers(state, backlog_limit, |due_ms, _, room| {
+        if room > 0 {
+            times.with_room_ms = Some(due_ms);
+            return ControlFlow::Break(());
+        }
+        times.without_room_ms.get_or_insert(due_ms);
+        ControlFlow::Continue(())
     })?;
-    Ok(next)
+    Ok(times)
 }

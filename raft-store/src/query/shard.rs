@@ -13,7 +13,7 @@ use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
     call_stats::{CallAnswer, CallQuery},
     cancel::{Active, ActiveQuery, ActiveState},
-    delay::{DelayedPage, DelayedQuery, DelayedSize},
+    delay::{DelayedDueTimes, DelayedPage, DelayedQuery, DelayedSize},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
     incident::{Incident, IncidentKey, NoticePage, window::CallWindow},
@@ -401,10 +401,10 @@ impl ShardReader {
         Ok(apply::get::<Retries>(&self.frozen(), id)?.map(|retry| retry.number))
     }
 
-    /// When the first delayed call is due whose namespace has fewer than `backlog_limit` unfinished activations.
+    /// When the next delayed calls are due. A namespace has room below `backlog_limit` unfinished activations.
     #[doc(hidden)]
-    pub fn next_delayed_ms(&self, backlog_limit: u32) -> Result<Option<u64>, StoreError> {
-        super::delayed::next_due_ms(&self.frozen(), backlog_limit)
+    pub fn delayed_due_times(&self, backlog_limit: u32) -> Result<DelayedDueTimes, StoreError> {
+        super::delayed::due_times(&self.frozen(), backlog_limit)
     }
 
     #[doc(hidden)]

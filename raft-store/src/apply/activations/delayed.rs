@@ -70,8 +70,8 @@ fn accept(
 /// of calls does not hold back the later calls of other namespaces for longer than its backlog takes to fill.
 fn wake(state: &mut impl State, now_ms: u64, backlog_limit: u32, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     let mut ready: Vec<(EntityName, u64)> = Vec::new();
-    visit_ready(state, backlog_limit, |due_ms, namespace, room| {
-        ready.extend((due_ms <= now_ms).then_some((namespace, room)));
+    visit_timers(state, backlog_limit, |due_ms, namespace, room| {
+        ready.extend((due_ms <= now_ms && room > 0).then_some((namespace, room)));
         if due_ms <= now_ms && (ready.len() as u64) < WAKE_CALLS {
             ControlFlow::Continue(())
         } else {
@@ -192,8 +192,8 @@ pub(crate) fn visit_calls(
     })
 }
 
-/// Visits the namespaces whose backlog has room, by the due time of their first call. `visit` gets that time and the room.
-pub(crate) fn visit_ready(
+/// Visits the namespaces by the due time of their first call. `visit` gets that time and the room in their backlog.
+pub(crate) fn visit_timers(
     state: &impl ReadState,
     backlog_limit: u32,
     mut visit: impl FnMut(u64, EntityName, u64) -> ControlFlow<()>,
@@ -201,6 +201,6 @@ pub(crate) fn visit_ready(
     apply::scan_prefix(state, &[DelayTimers::NUMBER], &mut |key, _| {
         let (due_ms, namespace) = apply::key::<DelayTimers>(key)?;
         let room: u32 = backlog_limit.saturating_sub(apply::get::<Backlog>(state, &namespace)?.unwrap_or(0));
-        Ok(if room > 0 { visit(due_ms, namespace, room.into()) } else { ControlFlow::Continue(()) })
+        Ok(visit(due_ms, namespace, room.into()))
     })
 }

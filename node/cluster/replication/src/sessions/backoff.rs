@@ -24,10 +24,12 @@ use crate::raft::Groups;
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest interval while a retry is scheduled, so that a jump of the wall clock is noticed.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval while a due call waits for room in its backlog. The end of other work does not notify this loop.
+const FULL_BACKLOG_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Wakes the attempts and the delayed calls of `shard` when they are due. Runs on its leader, and never returns.
 ///
-/// A delayed call waits while its namespace has `backlog_limit` unfinished activations. The end of any work causes a pass.
+/// A delayed call waits while its namespace has `backlog_limit` unfinished activations.
 pub(super) async fn run(groups: &Groups, shard: ShardId, backlog_limit: &LiveSetting<u32>) {
     let signals = groups.notifications().of_shard(shard);
     loop {
@@ -42,8 +44,8 @@ pub(super) async fn run(groups: &Groups, shard: ShardId, backlog_limit: &LiveSet
 /// Wakes the work that is due. Returns the time until the next pass, or `None` if there is nothing to wait for.
 async fn wake_due(groups: &Groups, shard: ShardId, backlog_limit: u32) -> Result<Option<Duration>, PassError> {
     let reader = groups.store().shard(shard);
-    let read = move || Ok::<_, StoreError>((reader.next_retry_ms()?, reader.next_delayed_ms(backlog_limit)?));
-    let (retry_ms, delayed_ms) = background::blocking(read).await?;
+    let read = move || Ok::<_, StoreError>((reader.next_retry_ms()?, reader.delayed_due_times(backlog_limit)?));
+    let (retry_ms, delayed) = background::blocking(read).await?;
     let now_ms = clock::unix_ms();
     if retry_ms.is_some_and(|due_ms| due_ms <= now_ms) {
         let reply = groups.insist_shard(shard, ShardOp::Retry(Arc::new(RetryOp::Wake { now_ms }))).await?;
@@ -51,9 +53,11 @@ async fn wake_due(groups: &Groups, shard: ShardId, backlog_limit: u32) -> Result
             groups.counts().retries_woken(count);
         }
     }
-    if delayed_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+    if delayed.with_room_ms.is_some_and(|due_ms| due_ms <= now_ms) {
         groups.insist_shard(shard, ShardOp::Delay(Arc::new(DelayOp::Wake { backlog_limit }))).await?;
     }
-    let next_ms: Option<u64> = retry_ms.into_iter().chain(delayed_ms).min();
+    let recheck_ms: u64 = now_ms + FULL_BACKLOG_INTERVAL.as_millis() as u64;
+    let without_room_ms: Option<u64> = delayed.without_room_ms.map(|due_ms| due_ms.max(recheck_ms));
+    let next_ms: Option<u64> = [retry_ms, delayed.with_room_ms, without_room_ms].into_iter().flatten().min();
     Ok(next_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms))))
 }

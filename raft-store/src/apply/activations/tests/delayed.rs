@@ -10,7 +10,7 @@ use protocol::{
 use super::*;
 use crate::{
     key_spaces::{DelayTimers, DelayedCalls, DelayedQueues},
-    query::delayed::{next_due_ms, page},
+    query::delayed::{due_times, page},
 };
 
 const NO_LIMIT: DelayedSize = DelayedSize { count: u64::MAX, bytes: u64::MAX };
@@ -62,7 +62,7 @@ fn a_call_waits_outside_the_backlog_and_never_starts_early() {
     let (late, soon) = (id_at(NOW + 300 * DAY_MS, 1), id_at(NOW + HOUR, 2));
     assert_eq!([late, soon].map(|id| shard.run(&delay(id))), [ShardReply::Accepted, ShardReply::Accepted]);
     assert_eq!((waiting(&shard).0, shard.backlog(), shard.unfinished(soon)), (vec![soon, late], 0, None));
-    assert_eq!(next_due_ms(&shard.state, 10).unwrap(), Some(NOW + HOUR));
+    assert_eq!(due_times(&shard.state, 10).unwrap().with_room_ms, Some(NOW + HOUR));
     assert_eq!(shard.run(&start(soon, ME, 0)), ShardReply::NotGranted);
 
     assert_eq!(wake(&mut shard, NOW + HOUR - 1, 10), 0);
@@ -102,7 +102,8 @@ fn a_full_backlog_delays_only_its_own_namespace_and_drops_nothing() {
 
     assert_eq!(wake(&mut shard, NOW + 10, 2), 2);
     assert_eq!(waiting(&shard).0, calls[1..]);
-    assert_eq!(next_due_ms(&shard.state, 2).unwrap(), None, "the timer does not spin");
+    let times = due_times(&shard.state, 2).unwrap();
+    assert_eq!((times.with_room_ms, times.without_room_ms), (None, Some(NOW + 2)));
     shard.run(&finish(id(0), ME, true));
     assert_eq!(wake(&mut shard, NOW + 30 * DAY_MS, 2), 1);
     assert_eq!(waiting(&shard).0, calls[2..]);
@@ -131,7 +132,7 @@ fn only_its_namespace_cancels_a_call_and_only_while_it_waits() {
     assert_eq!(shard.run(&cancel(namespace(), first)), cancelled(1));
     assert!(shard.record(first).is_some());
     assert_eq!(common::get::<Work>(&shard.state, &first).unwrap(), None);
-    assert_eq!(next_due_ms(&shard.state, 10).unwrap(), Some(NOW + 2));
+    assert_eq!(due_times(&shard.state, 10).unwrap().with_room_ms, Some(NOW + 2));
     assert_eq!(wake(&mut shard, NOW + 2, 10), 1);
     assert_eq!(shard.run(&cancel(namespace(), second)), cancelled(0));
     assert_nothing_is_left(&shard);
