@@ -102,20 +102,21 @@ async function importEntry(name) {
  * @param {http.ServerResponse} response
  * @param {number} status
  * @param {http.OutgoingHttpHeaders} [headers]
+ * @param {string} [detail] further lines of the body
  */
-function refuse(response, status, headers) {
+function refuse(response, status, headers, detail = '') {
     if (response.headersSent) {
         // Unlike `destroy`, this sends what has been written.
         response.socket?.destroySoon();
         return;
     }
-    const text = `${http.STATUS_CODES[status]}\n`;
-    const all = { ...headers, 'content-type': 'text/plain', 'content-length': text.length };
+    const text = `${http.STATUS_CODES[status]}\n${detail}`;
+    const all = { ...headers, 'content-type': 'text/plain', 'content-length': Buffer.byteLength(text) };
     response.writeHead(status, http.STATUS_CODES[status], all).end(text);
 }
 
 /**
- * Logs the app's `error`, and answers 502.
+ * Logs the app's `error`, and answers 502 with the code that leads to it.
  *
  * @param {http.ServerResponse} response
  * @param {unknown} error
@@ -125,7 +126,7 @@ function fail(response, error, headers) {
     const { method, url = '' } = response.req;
     // A query may hold secrets.
     report('%s %s failed:', method, url.split('?')[0], error);
-    refuse(response, 502, headers);
+    refuse(response, 502, headers, `code: ${response.req.headers['x-request-id'] ?? ''}\n`);
 }
 
 module.exports = { EntryError, FRAMING, IDLE_TIMEOUT_MS, delayExit, fail, importEntry, refuse, report, serve };

@@ -20,7 +20,6 @@ PORT = int(os.environ["PORT"])
 IDLE_TIMEOUT_SECONDS = 600
 # A client's 64 KiB, and the headers that the node adds.
 MAX_HEAD_BYTES = 80 << 10
-BAD_GATEWAY = b"Bad Gateway\n"
 
 
 class EntryError(SystemExit):
@@ -120,6 +119,11 @@ def accepts(function: Any, count: int) -> bool:
     except ValueError:
         pass  # An extension module need not publish signatures.
     return True
+
+
+def bad_gateway(request_id: str) -> bytes:
+    """The body of the 502 for an exception, with the code that leads to it."""
+    return f"Bad Gateway\ncode: {request_id}\n".encode()
 
 
 def report(method: str, path: str) -> None:

@@ -36,7 +36,8 @@ def guard(application: Any) -> Callable[..., Awaitable[None]]:
                 raise
             app.report(scope["method"], scope["path"])
             await send({"type": "http.response.start", "status": 502, "headers": [(b"content-type", b"text/plain")]})
-            await send({"type": "http.response.body", "body": app.BAD_GATEWAY})
+            request_id: bytes = dict(scope["headers"]).get(b"x-request-id", b"")
+            await send({"type": "http.response.body", "body": app.bad_gateway(request_id.decode("latin-1"))})
         finally:
             await response.finish()
 

@@ -123,7 +123,8 @@ class Runner:
             return events.to_response(coroutines.complete(result) if isinstance(result, Awaitable) else result)
         except Exception:  # noqa: BLE001
             app.report(call.request.method, call.request.target.partition("?")[0])
-            return http.refusal(502)
+            request_id: str = call.request.headers.get("x-request-id", [""])[-1]
+            return http.refusal(502)._replace(body=app.bad_gateway(request_id))
 
 
 def main(entry: str) -> None:

@@ -38,7 +38,7 @@ def adapt(application: Any) -> Callable[..., Iterable[bytes]]:
             # This raises the exception again if the response has begun.
             start_response("502 Bad Gateway", [TEXT], sys.exc_info())
             app.report(environ["REQUEST_METHOD"], environ["PATH_INFO"])
-            return [app.BAD_GATEWAY]
+            return [app.bad_gateway(environ.get("HTTP_X_REQUEST_ID", ""))]
 
         def guard(chunks: Iterable[bytes]) -> Iterator[bytes]:
             try:

@@ -5,6 +5,7 @@ mod admission;
 mod allocators;
 mod apps;
 pub(crate) mod backends;
+mod backlog_limit;
 mod catalog;
 mod dashboard;
 mod departure;

@@ -24,8 +24,9 @@ pub struct DelayedSize {
 pub enum DelayOp {
     /// Answered like [`ShardOp::Accept`](crate::command::ShardOp::Accept), or with [`DelayReply::Full`].
     Accept(Box<AcceptDelayed>),
-    /// Moves a batch of due calls into the backlogs that are below `backlog_limit`. Answered with [`DelayReply::Woken`].
-    Wake { backlog_limit: u32 },
+    /// Moves a batch of due calls into the backlogs of these namespaces, in their order, until each has that many
+    /// unfinished activations. Answered with [`DelayReply::Woken`].
+    Wake { limits: Vec<(EntityName, u32)> },
     /// Ends those of `ids` that still wait. `store` is false if they get no records. Answered with
     /// [`DelayReply::Cancelled`].
     Cancel { namespace: EntityName, ids: Vec<ActivationId>, store: bool },
@@ -93,11 +94,11 @@ pub struct DelayedPage {
     pub size: DelayedSize,
 }
 
-/// When a shard's next delayed calls are due.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct DelayedDueTimes {
-    /// The first call of the namespaces whose backlog has room.
-    pub with_room_ms: Option<u64>,
-    /// The first call of all, if the backlog of its namespace is full.
-    pub without_room_ms: Option<u64>,
+/// The timers of a shard at one time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DueCalls {
+    /// The namespaces that have a due call, and the size of their backlogs. The one that has waited longest is first.
+    pub backlogs: Vec<(EntityName, u32)>,
+    /// When the first call of another namespace is due.
+    pub next_ms: Option<u64>,
 }

@@ -368,7 +368,7 @@ fn lowest_role(method: &str, path: &str) -> (&'static str, u16) {
         _ if under(&["/api/v1/state/"]) && !path.ends_with("{namespace}") => ("deployer", 403),
         _ if under(&["~/dead-letters", "~/buildlogs", "/api/v1/web/whisk.system/apimgmt/"]) => ("deployer", 403),
         _ if under(&["/api/v1/web/"]) && method != "OPTIONS" => ("invoker", 401),
-        "POST" if under(&["~/actions/", "~/triggers/"]) => ("invoker", 403),
+        "POST" if under(&["~/actions/", "~/delayed-calls/", "~/triggers/"]) => ("invoker", 403),
         "POST" if under(&["~/maps"]) && !path.ends_with("/cancel") => ("invoker", 403),
         "GET" if path.ends_with("/result") || path.ends_with("/results") => ("invoker", 403),
         _ if method == "GET" || !under(&["~"]) => ("viewer", 403),

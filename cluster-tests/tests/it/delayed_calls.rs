@@ -70,6 +70,11 @@ fn a_call_outlasts_a_full_backlog_and_a_crash_and_runs_the_version_of_its_start(
     user.ok(&["activation", "cancel", later]);
     assert_eq!(annotation(&api.record(later, TIMEOUT), "cancelled"), Some(&json!(true)));
     assert_eq!(waiting(&api), Vec::<Value>::new());
+
+    let keyed = ["action", "invoke", "remind", "--delay", "1h", "--idempotency-key", "once"];
+    user.ok(&keyed);
+    user.ok(&["activation", "cancel", "--all", "remind", "--delayed"]);
+    assert!(user.ok(&keyed).contains("was cancelled"));
 }
 
 #[test]
@@ -82,6 +87,19 @@ fn a_call_starts_when_running_work_leaves_the_full_backlog() {
         let record = api.record(&delay(&api, "remind", query), TIMEOUT);
         assert!(record["start"].as_u64() >= api.record(&holder, TIMEOUT)["end"].as_u64(), "{record}");
     }
+}
+
+#[test]
+fn the_concurrency_limit_applies_when_a_call_is_due() {
+    let node = start("");
+    let api = node.api();
+    put(&api, "remind", json!(null), json!({ "simulate": { "after_ms": 300 } }));
+    node.command(&["limits", "set", "tester", "--concurrentInvocations", "0"]);
+    let ids = [(); 3].map(|()| delay(&api, "remind", "delay=1ms"));
+    node.command(&["limits", "set", "tester", "--concurrentInvocations", "1"]);
+    let mut records = ids.map(|id| api.record(&id, TIMEOUT));
+    records.sort_by_key(|record| record["start"].as_u64());
+    assert!(records.windows(2).all(|pair| pair[0]["end"].as_u64() <= pair[1]["start"].as_u64()), "{records:?}");
 }
 
 #[test]

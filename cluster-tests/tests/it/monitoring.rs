@@ -105,6 +105,28 @@ fn prometheus_scrapes_a_namespace_with_a_viewers_key_as_the_guide_says() {
     }
 }
 
+#[test]
+fn the_series_of_all_that_a_namespace_can_call_begin_at_zero() {
+    let node = TestNode::start(program(), with_config(""));
+    let (api, vendor) = (node.api(), cluster_tests::client::Api::new(node.address(), &node.create_user("vendor")));
+    vendor.put("/packages/tools", &json!({ "publish": true })).expect(200);
+    vendor.put_action("tools/resize", "nodejs:20", "echo", ActionOptions::default());
+    api.put("/packages/bound", &json!({ "binding": { "namespace": "vendor", "name": "tools" } })).expect(200);
+    api.put("/triggers/sale", &json!({})).expect(200);
+    api.put_action("nightly", "nodejs:20", "echo", ActionOptions::default());
+    let files = cluster_tests::archive::Zip::default().file("app.js", 0o644, "");
+    let app = cluster_tests::apps::definition("nodejs:20", files, json!({ "form": "server", "command": "serve" }));
+    cluster_tests::apps::deploy(&api, "shop", &app);
+
+    let scrape = api.get("/metrics").text;
+    for (name, kind) in [("nightly", "function"), ("bound/resize", "function"), ("sale", "trigger"), ("shop", "task")] {
+        let series = format!(r#"whisp_function_errors_total{{namespace="tester",function="{name}",type="{kind}"}} 0"#);
+        assert!(scrape.contains(&series), "{series} in {scrape}");
+    }
+    vendor.put("/packages/tools?overwrite=true", &json!({ "publish": false })).expect(200);
+    assert!(!api.get("/metrics").text.contains("resize"), "the package is no longer shared");
+}
+
 /// The recipient is the example in the documentation of age.
 fn with_backups(directory: &Path) -> Options {
     let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";

@@ -37,6 +37,7 @@ pub(crate) struct Services {
     pub delay_quota: whisp_invoke::DelayQuota,
     pub feeds: whisp_feeds::Feeds,
     pub idempotency: super::Idempotency,
+    pub unanswered_requests: whisp_invoke::UnansweredRequests,
     pub gateway: whisp_gateway::Gateway,
     pub grants: whisp_invoke::grants::Grants,
     pub kv: Arc<whisp_state::Kv>,

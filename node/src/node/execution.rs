@@ -122,7 +122,7 @@ fn open_entities(shared: &Shared<'_>, kinds: Kinds, blobs: &SharedBlobs) -> Enti
     let limits = settings.follow(|config| config.limits.clone());
     let caches = Arc::clone(&cluster.entity_caches);
     settings.listen(move |_| caches.system_limits_changed());
-    Entities::open(whisp_entities::Setup {
+    let entities = Entities::open(whisp_entities::Setup {
         groups: cluster.groups.clone(),
         caches: Arc::clone(&cluster.entity_caches),
         kinds,
@@ -132,7 +132,8 @@ fn open_entities(shared: &Shared<'_>, kinds: Kinds, blobs: &SharedBlobs) -> Enti
         keyring: settings.follow(|config| config.parameter_storage.clone()),
         data_key: Some(cluster.key.clone()),
         kept_versions: settings.follow(|config| config.versions.keep),
-    })
+    });
+    cluster.entities.get_or_init(|| entities).clone()
 }
 
 fn start_pools(

@@ -9,7 +9,7 @@ use whisp_containers::disk_space::SpaceRequester;
 use whisp_entities::auth::Users;
 use whisp_feeds::Feeds;
 use whisp_gateway::Gateway;
-use whisp_invoke::{CallCountReader, DelayQuota, Prefetcher, maps::Maps, usage::Reports};
+use whisp_invoke::{CallCountReader, DelayQuota, Prefetcher, UnansweredRequests, maps::Maps, usage::Reports};
 use whisp_state::Kv;
 
 use super::{NodeError, Shared, apps, catalog, execution::Execution, feeds, gateway, guest, reclaim, tls::Tls};
@@ -41,6 +41,7 @@ pub(super) struct Features {
     pub kv: Arc<Kv>,
     pub maps: Maps,
     pub delay_quota: DelayQuota,
+    pub unanswered_requests: UnansweredRequests,
     pub cancellations: CancellationMetrics,
     pub backup: backup::Source,
 }
@@ -93,6 +94,7 @@ pub(super) async fn start(
         idempotency,
         kv,
         maps,
+        unanswered_requests: UnansweredRequests::start(&execution.invoker),
         delay_quota: DelayQuota::register(
             cluster.groups.clone(),
             cluster.settings.follow(|config| config.delayed_calls),

@@ -32,7 +32,7 @@ use whisp_cluster::{
     sessions::{lifecycle, recovery, recovery::Inbox},
 };
 use whisp_entities::{
-    EntityCaches,
+    Entities, EntityCaches,
     auth::{DataKey, Directory, Generations},
 };
 use whisp_invoke::activations::store::Records;
@@ -41,6 +41,7 @@ use whisp_transport::liveness::{Members, Myself};
 use super::{
     NodeError,
     admission::{Admitted, enter},
+    backlog_limit,
     leave_files::LeaveFiles,
     threads::on,
 };
@@ -72,6 +73,8 @@ pub(super) struct Joined {
     pub draining: Arc<AtomicBool>,
     /// Set by the caller once the blob store has started.
     pub own_code: Arc<OnceLock<SharedBlobs>>,
+    /// Set by the caller once it has opened them.
+    pub entities: Arc<OnceLock<Entities>>,
     /// Number of activations that were running when the previous process ended.
     pub lost: u64,
     pub identity_check: IdentityCheck,
@@ -202,7 +205,10 @@ pub(super) async fn join(
     let inbox = Inbox::default();
     let own_code = Arc::default();
     reporter.observe(&groups);
+    let entities: Arc<OnceLock<Entities>> = Arc::default();
     let begun = {
+        let backlog_limit =
+            backlog_limit::of(settings.follow(|config| config.activations.backlog), Arc::clone(&entities));
         let clocks = clocks.clone();
         let (identity_check, settings) = (identity_check.clone(), settings.clone());
         let (groups, config, records) = (groups.clone(), Arc::clone(config), records.clone());
@@ -231,7 +237,6 @@ pub(super) async fn join(
                     }
                 }
             });
-            let backlog_limit = settings.follow(|config| config.activations.backlog);
             task::spawn(recovery::run_with(groups.clone(), inbox, works.clone(), backlog_limit));
             loops::SHARD_REPLICAS.spawn(runtime, groups.clone(), shard_placement::host);
             task::spawn(departed::clean_up(groups.clone()));
@@ -266,6 +271,7 @@ pub(super) async fn join(
         inbox,
         draining,
         own_code,
+        entities,
         lost,
         identity_check,
         settings,

@@ -91,6 +91,7 @@ pub(super) fn start(
         gateway: features.gateway,
         idempotency: features.idempotency,
         kv: features.kv,
+        unanswered_requests: features.unanswered_requests,
         maps: features.maps,
         delay_quota: features.delay_quota,
         prefetcher: features.prefetcher,

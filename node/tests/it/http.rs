@@ -33,7 +33,9 @@ fn every_route_wants_its_owner() {
         anonymous()
             .send(method, &path, &[], None)
             .refused(401, "The resource requires authentication, which was not supplied with the request");
-        let answer = stranger.send(method, &path, &[("Content-Type", "application/json")], Some(b"{}"));
+        let query = if path.contains("/delayed-calls/") { "?delay=1h" } else { "" };
+        let answer =
+            stranger.send(method, &format!("{path}{query}"), &[("Content-Type", "application/json")], Some(b"{}"));
         if forbidden {
             let named = path.trim_start_matches("/api/v1/namespaces/it-owner").trim_end_matches('/');
             let named = named.trim_end_matches("/logs").trim_end_matches("/result").trim_end_matches("/cancel");
@@ -44,7 +46,7 @@ fn every_route_wants_its_owner() {
                     "it-owner".to_owned()
                 }
                 (_, named) if named.starts_with("/maps") => "it-owner".to_owned(),
-                ("GET" | "POST", "/actions/p" | "/actions/p/a") => "it-owner/p".to_owned(),
+                ("GET" | "POST", "/actions/p" | "/actions/p/a" | "/delayed-calls/p/a") => "it-owner/p".to_owned(),
                 (_, named) if named.starts_with("/dead-letters") || named.starts_with("/tasks") => {
                     "it-owner".to_owned()
                 }

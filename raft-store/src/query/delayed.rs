@@ -2,12 +2,12 @@
 
 use std::ops::ControlFlow;
 
-use protocol::delay::{DelayedDueTimes, DelayedPage, DelayedQuery, DelayedSelection, DelayedSize};
+use protocol::delay::{DelayedPage, DelayedQuery, DelayedSelection, DelayedSize, DueCalls};
 
 use crate::{
     apply::{self, ReadState, activations::delayed},
     error::StoreError,
-    key_spaces::{DelayedCalls, DelayedQueues},
+    key_spaces::{Backlog, DelayTimers, DelayedCalls, DelayedQueues, KeySpace},
 };
 
 /// Names have no index, so a selection by name passes over the namespace's other calls, which its limit bounds.
@@ -50,15 +50,17 @@ fn size_of_name(state: &impl ReadState, query: &DelayedQuery, name: &str) -> Res
     Ok(size)
 }
 
-pub(crate) fn due_times(state: &impl ReadState, backlog_limit: u32) -> Result<DelayedDueTimes, StoreError> {
-    let mut times = DelayedDueTimes::default();
-    delayed::visit_timers(state, backlog_limit, |due_ms, _, room| {
-        if room > 0 {
-            times.with_room_ms = Some(due_ms);
-            return ControlFlow::Break(());
+pub(crate) fn due(state: &impl ReadState, now_ms: u64) -> Result<DueCalls, StoreError> {
+    let mut due = DueCalls::default();
+    apply::scan_prefix(state, &[DelayTimers::NUMBER], &mut |key, _| {
+        let (due_ms, namespace) = apply::key::<DelayTimers>(key)?;
+        if due_ms > now_ms {
+            due.next_ms = Some(due_ms);
+            return Ok(ControlFlow::Break(()));
         }
-        times.without_room_ms.get_or_insert(due_ms);
-        ControlFlow::Continue(())
+        let backlog: u32 = apply::get::<Backlog>(state, &namespace)?.unwrap_or(0);
+        due.backlogs.push((namespace, backlog));
+        Ok(ControlFlow::Continue(()))
     })?;
-    Ok(times)
+    Ok(due)
 }

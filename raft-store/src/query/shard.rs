@@ -13,7 +13,7 @@ use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
     call_stats::{CallAnswer, CallQuery},
     cancel::{Active, ActiveQuery, ActiveState},
-    delay::{DelayedDueTimes, DelayedPage, DelayedQuery, DelayedSize},
+    delay::{DelayedPage, DelayedQuery, DelayedSize, DueCalls},
     feed::{FeedId, FeedState},
     idempotency::{Binding, KeyDigest, Outcome},
     incident::{Incident, IncidentKey, NoticePage, window::CallWindow},
@@ -401,10 +401,9 @@ impl ShardReader {
         Ok(apply::get::<Retries>(&self.frozen(), id)?.map(|retry| retry.number))
     }
 
-    /// When the next delayed calls are due. A namespace has room below `backlog_limit` unfinished activations.
     #[doc(hidden)]
-    pub fn delayed_due_times(&self, backlog_limit: u32) -> Result<DelayedDueTimes, StoreError> {
-        super::delayed::due_times(&self.frozen(), backlog_limit)
+    pub fn due_calls(&self, now_ms: u64) -> Result<DueCalls, StoreError> {
+        super::delayed::due(&self.frozen(), now_ms)
     }
 
     #[doc(hidden)]

@@ -62,7 +62,8 @@ fn cookies(response: &Response) -> Vec<&str> {
 
 #[track_caller]
 fn assert_fails(response: Response) {
-    assert_eq!((response.status().as_u16(), response.text().unwrap().as_str()), (502, "Bad Gateway\n"));
+    let body = format!("Bad Gateway\ncode: {}\n", response.headers()["x-request-id"].to_str().unwrap());
+    assert_eq!((response.status().as_u16(), response.text().unwrap()), (502, body));
 }
 
 #[test]

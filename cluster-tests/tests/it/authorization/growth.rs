@@ -26,6 +26,7 @@ const RUNS: usize = 3;
 /// The routes whose cost grows, each with the reason.
 const REASONS: &[(&str, &str)] = &[
     ("GET ~/schedules", "it returns every schedule"),
+    ("GET ~/metrics", "it returns the series of every function"),
     ("GET ~/logsearch", "it examines up to 1,000 records for a match"),
     ("DELETE ~/secrets/{secretName}", "it checks that none of the namespace's actions and feeds uses the secret"),
     ("GET /status", "it checks that the code and the kind of every action are there"),

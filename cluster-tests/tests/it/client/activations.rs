@@ -129,7 +129,9 @@ fn activations_are_printed_as_scripts_for_wsk_expect() {
     assert_eq!(whisp.ok(&["activation", "logs", id(&good), "--strip"]), "one\n\\u{1b}[2Jtwo\n");
     assert_eq!(whisp.json(&["activation", "get", id(&good), "--logs"]), json!({ "logs": ["one", "\u{1b}[2Jtwo"] }));
 
-    assert!(whisp.fails(148, &["activation", "result", &"0".repeat(32)]).contains("it may still be running"));
+    assert!(
+        whisp.fails(148, &["activation", "result", &"0".repeat(32)]).contains("nothing delayed, queued or running")
+    );
     assert!(whisp.fails(144, &["activation", "get", "short"]).starts_with("error: Unable to get activation 'short'"));
     assert!(whisp.fails(1, &["activation", "logs", ""]).contains("is not an activation ID"));
     assert_eq!(whisp.fails(1, &["activation", "get", "-l", "size"]), "error: Invalid field filter 'size'.");

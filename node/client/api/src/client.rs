@@ -55,6 +55,7 @@ const MAX_PAGE: usize = 200;
 const MAX_LISTED: usize = 1_000_000;
 pub(crate) const ACTIVATION_ID: &str = "x-openwhisk-activation-id";
 const WAIT_REASON: &str = "x-whisp-wait-reason";
+const REPLAYED: &str = "idempotent-replayed";
 
 /// A host, or several of one cluster, and a key. Clones share their connections. Requests block, so do not make
 /// them in an async task.
@@ -408,6 +409,7 @@ impl Client {
             explanation,
             activation_id: header(ACTIVATION_ID),
             wait_reason: header(WAIT_REASON),
+            is_replay: header(REPLAYED).is_some(),
         }
     }
 }

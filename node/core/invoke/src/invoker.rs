@@ -5,6 +5,7 @@
 //! | `blocking`, `flows` | run an action, or a sequence or composition, for a waiting caller |
 //! | `idempotency`, `ordered_calls` | calls with an idempotency key or an ordering key |
 //! | `delayed_calls` | accept, list and cancel calls that start later |
+//! | `unanswered_requests` | find the call whose response a visitor did not get |
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
 //! | `feed_admission`, `feed_ordering`, `feed_commit` | do the same for a batch of a feed's events, with its position |
 //! | `obsolete`, `restart` | end the containers of old versions, and replace an action's containers on request |
@@ -47,6 +48,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod ticks;
+mod unanswered_requests;
 mod workers;
 
 use std::{
@@ -86,6 +88,7 @@ pub use self::{
     redrive::RedriveError,
     restart::{ActionRestarts, Restarted},
     rules::{RuleOutcome, has_active_rule, parameters_json},
+    unanswered_requests::UnansweredRequests,
 };
 use crate::activations::disk_shares;
 use crate::{

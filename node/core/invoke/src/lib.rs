@@ -124,7 +124,7 @@ pub use self::{
     invoker::{
         ActionRestarts, CallCountReader, Cancellation, DelayQuota, DelayedCalls, FeedHost, FireError, Firing,
         MinWarmHealth, NodeDemand, NodePurges, ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome,
-        Setup, has_active_rule, load_check, parameters_json,
+        Setup, UnansweredRequests, has_active_rule, load_check, parameters_json,
     },
     job::Answered,
 };

@@ -133,10 +133,19 @@ pub(crate) fn note_request(record: &mut Activation, work: &AcceptedWork) {
     let members = Members::parse(&work.arguments).ok();
     let text = |name: &str| serde_json::from_str::<String>(members.as_ref()?.get(name)?.get()).ok();
     if let Some(method) = text("__ow_method") {
-        let path: String = text("__ow_path").filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned());
+        let path: Option<String> = members.as_ref().and_then(gateway_path).or_else(|| text("__ow_path"));
+        let path: String = path.filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned());
         let request = json!({ "method": method.to_ascii_uppercase(), "path": request_id::shortened(&path) });
         record.annotations.set(request_id::WEB_REQUEST, RawJson::from(request));
     }
+}
+
+/// The path that a visitor of the gateway has asked for. `__ow_path` may have only its end.
+fn gateway_path(arguments: &Members<'_>) -> Option<String> {
+    let headers = Members::parse(arguments.get("__ow_headers")?.get()).ok()?;
+    let url: String = serde_json::from_str(headers.get("x-forwarded-url")?.get()).ok()?;
+    let authority_and_path: &str = url.split('?').next()?.split_once("://")?.1;
+    Some(authority_and_path[authority_and_path.find('/')?..].to_owned())
 }
 
 /// Undoes [`note_request`].

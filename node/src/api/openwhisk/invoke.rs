@@ -20,7 +20,7 @@ use whisp_entities::{
     auth::Role,
     resolved::ResolvedAction,
 };
-use whisp_invoke::{Invocation, Invoked, throttle::Permit};
+use whisp_invoke::{Invocation, Invoked};
 use whisp_public_api::bodies::activations::AcceptedActivation;
 
 use crate::api::request::{
@@ -52,7 +52,12 @@ pub(crate) async fn invoke_when(
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }
     // Throttling precedes authorization and existence.
-    let permit = match call.state.invoker.throttle().admit_invocation(call.account()).await {
+    let throttle = call.state.invoker.throttle();
+    let admitted = match delay {
+        Some(_) => throttle.admit_delayed(call.account()).await.map(|()| None),
+        None => throttle.admit_invocation(call.account()).await,
+    };
+    let permit = match admitted {
         Err(_) if Box::pin(manages_feed(call, &name)).await => None,
         admitted => admitted?,
     };
@@ -116,8 +121,6 @@ pub(crate) async fn invoke_when(
     });
     if let Some(delay) = delay {
         let bound = Box::pin(delay.accept(call, invocation, keyed.as_ref())).await?;
-        // The call counts towards no concurrency limit while it waits.
-        permit.into_iter().for_each(Permit::release);
         return Ok(bound.mark(accepted(&bound.id)));
     }
     let bound = match (ordering_key, &keyed) {

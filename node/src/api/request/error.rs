@@ -121,6 +121,10 @@ impl ApiError {
         Self { text: format!("{} {sentence}", self.text), ..self }
     }
 
+    pub(crate) fn activation(&self) -> Option<ActivationId> {
+        self.activation
+    }
+
     pub fn code(&self) -> ErrorCode {
         self.code
     }

@@ -30,11 +30,12 @@ use crate::api::request::{error::ApiError, extract::Call, respond};
 const MAX_REQUESTS: usize = 10;
 const MAX_MAPS: u32 = 200;
 const NOT_KEPT: &str = "Nothing in this namespace has this ID. A request is kept if its web action failed or took a \
-    second. An app keeps each minute's first and slowest requests, and 20 of its failures. A request that was refused \
-    before it ran, as with 413, 429 or 503, is only counted in the statistics. Records expire, and the cluster can be \
-    set to store fewer.";
+    second. An app keeps each minute's first and slowest requests, and 20 of its failures. A request that never reached \
+    the action, as with 401, 404, 413 or 429, is not kept. A call through the API is found by its activation ID, and \
+    leaves no record if its user is blocked or deleted. Records expire, and the cluster can be set to store fewer.";
+const DEAD_LETTER: &str = "It has failed, and `whisp dlq show` with this ID shows its dead letter.";
 const NOT_INDEXED: &str = " Until the cluster's upgrade is finalized, no request ID can be found.";
-const BACKLOG_FULL: &str = "It is due, and waits for room in the namespace's backlog.";
+const BACKLOG_FULL: &str = "It is due, and waits for room in the namespace's backlog or under its concurrency limit.";
 /// A due call that still waits after this long has not merely missed a commit.
 const OVERDUE_MS: u64 = 1000;
 
@@ -106,8 +107,19 @@ impl Lookup<'_> {
                 let (id, name) = (first.activation_id, first.filter_name.clone());
                 Ok(Some(job_result(id, &name, JobProgress::of(JobState::Unrecorded), attempts)))
             }
-            (Err(_), None) => Ok(None),
+            (Err(_), None) => self.dead_letter(id).await,
         }
+    }
+
+    /// A dead letter outlasts the records of its attempts.
+    async fn dead_letter(&self, id: ActivationId) -> Result<Option<Found>, ApiError> {
+        let Some((letter, _)) = self.call.state.invoker.dead_letters().get(self.namespace, id).await? else {
+            return Ok(None);
+        };
+        let name: &str = letter.action.split_once('/').map_or(&letter.action, |(_, name)| name);
+        let progress =
+            JobProgress { wait_reason: Some(DEAD_LETTER.to_owned()), ..JobProgress::of(JobState::Unrecorded) };
+        Ok(Some(job_result(id, name, progress, Vec::new())))
     }
 
     /// The records of the attempts of the job that `id` is one of. They end before the first one that is missing.
@@ -184,8 +196,12 @@ impl Lookup<'_> {
     async fn request(&self, id: &str) -> Result<Option<Found>, ApiError> {
         let which = Which { name: Some(request_id::filter_name(id)), ..Which::default() };
         let records = self.call.state.activations.summaries(self.namespace, which, 0, MAX_REQUESTS).await?;
-        let Some(newest) = records.first() else { return Ok(None) };
-        let Some(found) = self.job(newest.activation_id).await? else { return Ok(None) };
+        let newest: Option<ActivationId> = match records.first() {
+            Some(record) => Some(record.activation_id),
+            None => self.call.state.services()?.unanswered_requests.find(self.namespace, id).await,
+        };
+        let Some(newest) = newest else { return Ok(None) };
+        let Some(found) = self.job(newest).await? else { return Ok(None) };
         let is_other = |record: &&Activation| found.attempts.iter().all(|it| it.activation_id != record.activation_id);
         let others = records.iter().filter(is_other).map(|record| record.activation_id.to_string()).collect();
         Ok(Some(Found { others, ..found }))

@@ -182,7 +182,7 @@ fn the_owner_is_throttled_and_the_caller_is_not() {
     set_limits("web-throttled", &LimitsUpdate { invocations_per_minute: Some(0), ..LimitsUpdate::default() });
     for method in ["GET", "OPTIONS"] {
         let answer = other.owner.send(method, &site.url("default/echo.json"), &[], None);
-        assert!(answer.status == 429 && !has_cors(&answer), "{answer:?}");
+        assert!(answer.status == 429 && has_cors(&answer), "{answer:?}");
         assert!(answer.body.contains("Too many requests in the last minute (count: "), "{answer:?}");
     }
     site.get("default/none").refused(404, MISSING);
@@ -209,9 +209,12 @@ fn the_owners_payload_limit_applies_before_authentication() {
     set_limits("web-size", &LimitsUpdate { max_payload_size: Some("1 KB".into()), ..LimitsUpdate::default() });
     // The limit applies to results too, so this one must not echo the body.
     site.post("default/echo.json", JSON_TYPE.1, format!("{:1024}", returns(json!({}))).as_bytes()).ok();
-    let too_large = &crate::bounds::too_large("Request", 1025, 1024);
-    refused_without_cors(&site.post("default/keyed.json", "text/plain", &[b'x'; 1025]), 413, too_large);
+    let too_large = |answer: Answer| {
+        answer.refused(413, &crate::bounds::too_large("Request", 1025, 1024));
+        assert!(has_cors(&answer) && activation_id(&answer).is_none(), "{answer:?}");
+    };
+    too_large(site.post("default/keyed.json", "text/plain", &[b'x'; 1025]));
     let head = site.visitor.head("POST", &site.url("default/echo.json"), &[("Transfer-Encoding", "chunked")]);
     let chunked = format!("{head}\r\n401\r\n{}\r\n0\r\n\r\n", "x".repeat(1025));
-    refused_without_cors(&site.visitor.exchange(chunked.as_bytes()), 413, too_large);
+    too_large(site.visitor.exchange(chunked.as_bytes()));
 }

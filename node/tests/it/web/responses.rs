@@ -190,8 +190,12 @@ mod slow {
         assert!(response.starts_with("HTTP/1.1 202 "), "{response}");
         assert!(response.contains("\r\n\r\n{\n  \"error\": \"Response not yet ready.\",\n"), "{response}");
 
-        fs::write(gate, "").unwrap();
         let id = response.lines().find_map(|line| line.strip_prefix("x-openwhisk-activation-id: ")).unwrap();
+        let code = response.lines().find_map(|line| line.strip_prefix("x-request-id: ")).unwrap();
+        let found = site.owner.get(&format!("/api/v1/namespaces/_/lookup?id={code}")).ok();
+        assert_eq!((&found["id"], &found["state"]), (&json!(id), &json!("running")));
+
+        fs::write(gate, "").unwrap();
         assert_eq!(site.owner.record(id)["response"]["result"]["__ow_method"], "post");
     }
 }

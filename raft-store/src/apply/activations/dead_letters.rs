@@ -22,7 +22,8 @@ use crate::{
 
 /// Why the new `work` of `namespace` cannot be accepted, or `None` if it can.
 ///
-/// Work that is already accepted may still fail, so the limit can be exceeded by at most the namespace's backlog.
+/// Work that is already accepted may still fail, so the limit can be exceeded by at most the namespace's backlog and
+/// its delayed calls. Their payloads are already stored.
 pub fn refusal(state: &impl ReadState, namespace: &EntityName, work: &[u8]) -> Result<Option<ShardReply>, StoreError> {
     let Some(RetryTerms { limit, when_full: WhenFull::Refuse, .. }) = RetryTerms::of(work) else { return Ok(None) };
     let size = size(state, namespace)?;

@@ -23,7 +23,7 @@ const WAKE_BYTES: u64 = 8 << 20;
 pub fn apply(state: &mut impl State, now_ms: u64, op: &DelayOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     match op {
         DelayOp::Accept(call) => accept(state, now_ms, call, batch),
-        DelayOp::Wake { backlog_limit } => wake(state, now_ms, *backlog_limit, batch),
+        DelayOp::Wake { limits } => wake(state, now_ms, limits, batch),
         DelayOp::Cancel { namespace, ids, store } => cancel_all(state, now_ms, namespace, ids, *store, batch),
     }
 }
@@ -66,26 +66,21 @@ fn accept(
     Ok(ShardReply::Accepted)
 }
 
-/// The namespace whose first call has been due for the longest goes first. Its timer then moves on, so one large batch
-/// of calls does not hold back the later calls of other namespaces for longer than its backlog takes to fill.
-fn wake(state: &mut impl State, now_ms: u64, backlog_limit: u32, batch: &mut Batch) -> Result<ShardReply, StoreError> {
-    let mut ready: Vec<(EntityName, u64)> = Vec::new();
-    visit_timers(state, backlog_limit, |due_ms, namespace, room| {
-        ready.extend((due_ms <= now_ms && room > 0).then_some((namespace, room)));
-        if due_ms <= now_ms && (ready.len() as u64) < WAKE_CALLS {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    })?;
+fn wake(
+    state: &mut impl State,
+    now_ms: u64,
+    limits: &[(EntityName, u32)],
+    batch: &mut Batch,
+) -> Result<ShardReply, StoreError> {
     let mut woken = DelayedSize::default();
-    for (namespace, room) in ready {
+    for (namespace, backlog_limit) in limits {
         if woken.count == WAKE_CALLS || woken.bytes >= WAKE_BYTES {
             break;
         }
+        let room: u64 = backlog_limit.saturating_sub(apply::get::<Backlog>(state, namespace)?.unwrap_or(0)).into();
         let limit = woken.count + room.min(WAKE_CALLS - woken.count);
         let mut due: Vec<(ActivationId, DelayedCall)> = Vec::new();
-        visit_calls(state, &namespace, None, |id, call| {
+        visit_calls(state, namespace, None, |id, call| {
             if id.unix_ms() > now_ms || woken.count == limit || woken.bytes >= WAKE_BYTES {
                 return ControlFlow::Break(());
             }
@@ -93,8 +88,8 @@ fn wake(state: &mut impl State, now_ms: u64, backlog_limit: u32, batch: &mut Bat
             due.push((id, call));
             ControlFlow::Continue(())
         })?;
-        remove(state, &namespace, &due)?;
-        due.iter().try_for_each(|(id, _)| schedule(state, &namespace, *id, batch))?;
+        remove(state, namespace, &due)?;
+        due.iter().try_for_each(|(id, _)| schedule(state, namespace, *id, batch))?;
     }
     Ok(ShardReply::Delay(DelayReply::Woken { count: woken.count }))
 }
@@ -189,18 +184,5 @@ pub(crate) fn visit_calls(
     let from: Vec<u8> = after.filter(|after| *after >= queue.first).map_or_else(|| key(queue.first), following);
     state.scan(&from, &following(ActivationId::from_bytes([0xff; 16])), &mut |key, value| {
         Ok(visit(apply::key::<DelayedCalls>(key)?.1, apply::value::<DelayedCalls>(value)?))
-    })
-}
-
-/// Visits the namespaces by the due time of their first call. `visit` gets that time and the room in their backlog.
-pub(crate) fn visit_timers(
-    state: &impl ReadState,
-    backlog_limit: u32,
-    mut visit: impl FnMut(u64, EntityName, u64) -> ControlFlow<()>,
-) -> Result<(), StoreError> {
-    apply::scan_prefix(state, &[DelayTimers::NUMBER], &mut |key, _| {
-        let (due_ms, namespace) = apply::key::<DelayTimers>(key)?;
-        let room: u32 = backlog_limit.saturating_sub(apply::get::<Backlog>(state, &namespace)?.unwrap_or(0));
-        Ok(visit(due_ms, namespace, room.into()))
     })
 }

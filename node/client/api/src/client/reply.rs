@@ -23,6 +23,8 @@ pub struct Reply {
     pub(super) activation_id: Option<String>,
     /// Why a blocking invocation that has timed out gets no memory.
     pub(crate) wait_reason: Option<String>,
+    /// The request has repeated an idempotency key, and started nothing.
+    pub(crate) is_replay: bool,
 }
 
 impl Reply {
@@ -111,7 +113,8 @@ mod tests {
                     hint: None,
                     explanation: None,
                     activation_id: None,
-                    wait_reason: None
+                    wait_reason: None,
+                    is_replay: false
                 }
                 .error()
                 .to_string(),

@@ -7,10 +7,12 @@ pub(crate) mod progress;
 mod report;
 
 use clap::builder::NonEmptyStringValueParser;
-use whisp_public_api::bodies::lookup::JobState;
+use protocol::rule_log;
+use whisp_public_api::bodies::lookup::{JobState, LookupKind};
 
 use self::job::Job;
-use crate::{Connection, Error, output};
+use super::activation::{fire, record::Activation};
+use crate::{Client, Connection, Error, output};
 
 /// The exit code of `action invoke` for an action that has failed.
 const FAILED: u8 = 246;
@@ -31,7 +33,10 @@ impl Arguments {
     pub fn run(self) -> Result<(), Error> {
         let (client, id) = (self.connection.client()?, self.id.trim());
         let job = if self.wait { Job::await_end(&client, id) } else { Job::find(&client, id) };
-        let job = job.map_err(|error| error.context(format!("Unable to look up '{id}'")))?;
+        let unable = |error: Error| error.context(format!("Unable to look up '{id}'"));
+        let job = job.map_err(unable)?;
+        let rules_succeeded =
+            !self.wait || job.kind != LookupKind::Fire || await_rules(&client, &job).map_err(unable)?;
         if self.connection.json {
             output::line(&output::pretty(&job.json))?;
         } else {
@@ -39,7 +44,7 @@ impl Arguments {
         }
         match (job.state(), job.attempts.last()) {
             _ if !self.wait => Ok(()),
-            (Some(JobState::Ended), Some(last)) if last.status_code == 0 => Ok(()),
+            (Some(JobState::Ended), Some(last)) if last.status_code == 0 && rules_succeeded => Ok(()),
             (Some(JobState::Ended), _) => Err(Error::Reported(FAILED)),
             (None, _) => {
                 Err(Error::Failed(format!("--wait does not follow a map; use `whisp map results {} --follow`", job.id)))
@@ -47,4 +52,14 @@ impl Arguments {
             (Some(_), _) => Err(Error::Failed("The job has ended, but its outcome has no record".to_owned())),
         }
     }
+}
+
+/// Waits for the jobs that the rules of a fire have started. Returns whether every rule has started one that succeeded.
+fn await_rules(client: &Client, job: &Job) -> Result<bool, Error> {
+    let record = Activation::fetch(client, &job.id)?;
+    let mut succeeded: bool = fire::refusals(&record).is_empty();
+    for id in rule_log::read(&record.logs).filter_map(|line| line.activation_id) {
+        succeeded &= Job::await_end(client, &id.to_string())?.outcome().is_some_and(|last| last.status_code == 0);
+    }
+    Ok(succeeded)
 }

@@ -36,7 +36,8 @@ pub(super) fn render(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -
 /// aligned to the right. A terminal gets as many columns as fit, and a last line that names the others.
 pub fn render_rows(mut rows: Vec<Vec<String>>, numeric: &[usize]) -> String {
     let width: Option<usize> = platform::terminal_width().filter(|_| is_interactive());
-    let hidden: Vec<usize> = width.map(|width| fit::to_width(&mut rows, width)).unwrap_or_default();
+    let today = || time::local_as(time::ago(0), "%Y-%m-%d");
+    let hidden: Vec<usize> = width.map(|width| fit::to_width(&mut rows, width, &today())).unwrap_or_default();
     let names: Vec<String> = hidden.iter().map(|column| rows[0][*column].clone()).collect();
     let mut table = Table::new();
     table.load_style(NOTHING).add_rows(rows);

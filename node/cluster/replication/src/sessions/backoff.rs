@@ -4,8 +4,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use protocol::{
-    ShardId,
+    EntityName, ShardId,
     command::{ShardOp, ShardReply},
     delay::DelayOp,
     retry::{RetryOp, RetryReply},
@@ -15,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use whisp_base::{
     background::{self, FULL_PASS_INTERVAL, PassError, loops},
     clock,
-    live::LiveSetting,
 };
 
 use crate::raft::Groups;
@@ -26,14 +26,18 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while a due call waits for room in its backlog. The end of other work does not notify this loop.
 const FULL_BACKLOG_INTERVAL: Duration = Duration::from_millis(25);
+/// One op wakes the calls of at most this many namespaces.
+const MAX_NAMESPACES: usize = 256;
+
+/// A due call waits while its namespace has this many unfinished activations.
+#[doc(hidden)]
+pub type BacklogLimit = Arc<dyn Fn(EntityName) -> BoxFuture<'static, u32> + Send + Sync>;
 
 /// Wakes the attempts and the delayed calls of `shard` when they are due. Runs on its leader, and never returns.
-///
-/// A delayed call waits while its namespace has `backlog_limit` unfinished activations.
-pub(super) async fn run(groups: &Groups, shard: ShardId, backlog_limit: &LiveSetting<u32>) {
+pub(super) async fn run(groups: &Groups, shard: ShardId, backlog_limit: &BacklogLimit) {
     let signals = groups.notifications().of_shard(shard);
     loop {
-        let until_due = loops::RETRY_TIMER.retry(|| wake_due(groups, shard, **backlog_limit)).await;
+        let until_due = loops::RETRY_TIMER.retry(|| wake_due(groups, shard, backlog_limit)).await;
         let pause = until_due.map_or(FULL_PASS_INTERVAL, |pause| pause.clamp(MIN_INTERVAL, MAX_INTERVAL));
         if timeout(pause, signals.retries.notified()).await.is_ok() {
             sleep(MIN_INTERVAL).await;
@@ -42,22 +46,45 @@ pub(super) async fn run(groups: &Groups, shard: ShardId, backlog_limit: &LiveSet
 }
 
 /// Wakes the work that is due. Returns the time until the next pass, or `None` if there is nothing to wait for.
-async fn wake_due(groups: &Groups, shard: ShardId, backlog_limit: u32) -> Result<Option<Duration>, PassError> {
-    let reader = groups.store().shard(shard);
-    let read = move || Ok::<_, StoreError>((reader.next_retry_ms()?, reader.delayed_due_times(backlog_limit)?));
-    let (retry_ms, delayed) = background::blocking(read).await?;
-    let now_ms = clock::unix_ms();
+async fn wake_due(
+    groups: &Groups,
+    shard: ShardId,
+    backlog_limit: &BacklogLimit,
+) -> Result<Option<Duration>, PassError> {
+    let (reader, now_ms) = (groups.store().shard(shard), clock::unix_ms());
+    let read = move || Ok::<_, StoreError>((reader.next_retry_ms()?, reader.due_calls(now_ms)?));
+    let (retry_ms, calls) = background::blocking(read).await?;
     if retry_ms.is_some_and(|due_ms| due_ms <= now_ms) {
         let reply = groups.insist_shard(shard, ShardOp::Retry(Arc::new(RetryOp::Wake { now_ms }))).await?;
         if let ShardReply::Retry(RetryReply::Woken { count }) = reply {
             groups.counts().retries_woken(count);
         }
     }
-    if delayed.with_room_ms.is_some_and(|due_ms| due_ms <= now_ms) {
-        groups.insist_shard(shard, ShardOp::Delay(Arc::new(DelayOp::Wake { backlog_limit }))).await?;
+    let until = |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(now_ms));
+    let until_recheck: Option<Duration> = wake_calls(groups, shard, calls.backlogs, backlog_limit).await?;
+    Ok([retry_ms.map(until), calls.next_ms.map(until), until_recheck].into_iter().flatten().min())
+}
+
+/// Wakes the due calls of those `backlogs` that have room. Returns when to look at them again.
+async fn wake_calls(
+    groups: &Groups,
+    shard: ShardId,
+    backlogs: Vec<(EntityName, u32)>,
+    backlog_limit: &BacklogLimit,
+) -> Result<Option<Duration>, PassError> {
+    if backlogs.is_empty() {
+        return Ok(None);
     }
-    let recheck_ms: u64 = now_ms + FULL_BACKLOG_INTERVAL.as_millis() as u64;
-    let without_room_ms: Option<u64> = delayed.without_room_ms.map(|due_ms| due_ms.max(recheck_ms));
-    let next_ms: Option<u64> = [retry_ms, delayed.with_room_ms, without_room_ms].into_iter().flatten().min();
-    Ok(next_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms))))
+    let mut limits: Vec<(EntityName, u32)> = Vec::new();
+    for (namespace, backlog) in backlogs {
+        let limit: u32 = backlog_limit(namespace.clone()).await;
+        if backlog < limit && limits.len() < MAX_NAMESPACES {
+            limits.push((namespace, limit));
+        }
+    }
+    if limits.is_empty() {
+        return Ok(Some(FULL_BACKLOG_INTERVAL));
+    }
+    groups.insist_shard(shard, ShardOp::Delay(Arc::new(DelayOp::Wake { limits }))).await?;
+    Ok(Some(Duration::ZERO))
 }

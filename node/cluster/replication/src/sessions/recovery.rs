@@ -23,10 +23,11 @@ use raft_store::{GroupId, NewestSession, StoreError};
 use tokio::time::timeout;
 use whisp_base::{
     background::{self, Controller, PassError, loops},
-    live::LiveSetting,
     task::boxed,
 };
 
+#[doc(hidden)]
+pub use super::backoff::BacklogLimit;
 pub use super::delivery::Inbox;
 use super::{
     backoff,
@@ -57,7 +58,7 @@ type WaitingWork = (ActivationId, Option<SessionId>, u32);
 /// Runs recovery for the shards that this node leads, until the groups stop. Work assigned to this process goes to
 /// `inbox`. `takes_work`: whether a node may be assigned work now.
 pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
-    run_with(groups, inbox, takes_work, u32::MAX.into()).await;
+    run_with(groups, inbox, takes_work, Arc::new(|_| Box::pin(std::future::ready(u32::MAX)))).await;
 }
 
 /// Like [`run`]. Delayed calls wait while their namespace has `backlog_limit` unfinished activations.
@@ -66,13 +67,13 @@ pub async fn run_with(
     groups: Groups,
     inbox: Inbox,
     takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static,
-    backlog_limit: LiveSetting<u32>,
+    backlog_limit: BacklogLimit,
 ) {
     recover(groups, inbox, Arc::new(takes_work), backlog_limit).await;
 }
 
 #[boxed]
-async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork, backlog_limit: LiveSetting<u32>) {
+async fn recover(groups: Groups, inbox: Inbox, takes_work: TakesWork, backlog_limit: BacklogLimit) {
     let here = (groups.clone(), inbox.clone());
     groups.peers().serve(&tokio::runtime::Handle::current(), move |_, assigned: Assigned| {
         let (groups, inbox) = here.clone();

@@ -142,7 +142,10 @@ impl Backlog {
         // An open stream is not retried: no client would read the next attempt.
         let is_streaming = job.stream.as_ref().is_some_and(|sink| sink.is_answered());
         let terms = if is_streaming { None } else { self.terms_of(job, Some(action)).await };
-        let if_lost = record_if_lost(&job.work, Some(action), start_ms);
+        let mut if_lost = record_if_lost(&job.work, Some(action), start_ms);
+        if job.responder.is_some() {
+            crate::web::note_request(&mut if_lost, &job.work);
+        }
         let work = NewWork { if_lost, ..self.new_work(job, Some(action), terms, true) };
         let accepted = async {
             let op =

@@ -114,6 +114,12 @@ impl Throttle {
         self.admit(owner, Tally::acquire_for_visitor).await
     }
 
+    /// Counts a delayed call against the rate limit. The concurrency limit applies when it is due.
+    pub async fn admit_delayed(&self, caller: &Identity) -> Result<(), Throttled> {
+        let rates = Rates { concurrent_invocations: None, ..self.rates(caller).await };
+        Box::pin(self.admit_limited(caller, rates, Tally::acquire)).await.map(drop)
+    }
+
     async fn admit(&self, caller: &Identity, acquire: AcquirePermit) -> Result<Option<Permit>, Throttled> {
         match self.rates(caller).await {
             Rates { invocations_per_minute: None, concurrent_invocations: None, .. } => Ok(None),

@@ -1,6 +1,6 @@
-//! The series of a namespace's actions that have had no call yet.
+//! The series of a namespace's actions, tasks and triggers that have had no call yet.
 
-use std::{collections::BTreeMap, ops::ControlFlow};
+use std::{collections::BTreeMap, iter::once, ops::ControlFlow};
 
 use protocol::{
     EntityName, FullyQualifiedName,
@@ -16,7 +16,8 @@ use whisp_entities::resolved::filter_name;
 
 use super::FunctionSeries;
 
-/// Adds a series of zeros to `totals` for each action that lacks one, the newest first, up to [`MAX_SERIES`]. Blocks.
+/// Adds a series of zeros to `totals` for everything that the namespace can call and that lacks one, up to
+/// [`MAX_SERIES`]. Its own actions come first, the newest first. Blocks.
 pub(crate) fn complete(
     meta: &MetaReader,
     namespace: &EntityName,
@@ -25,28 +26,79 @@ pub(crate) fn complete(
     let new = |callee: Callee, counts: CallCounts| FunctionSeries::new((Some(namespace.clone()), callee), counts);
     let mut all: BTreeMap<Callee, FunctionSeries> =
         totals.into_iter().map(|(callee, counts)| (callee.clone(), new(callee, counts))).collect();
-    let mut names: Vec<FullyQualifiedName> = Vec::new();
-    meta.visit_names(namespace, Collection::Actions, None, &mut |name| {
-        names.push(name);
-        if names.len() < MAX_SERIES as usize { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    for name in names {
-        // Whoever reads a corrupt action reports it.
-        let entity = meta.get(&MetaKey::Entity(name))?.and_then(|stored| codec::decode::<Entity>(&stored.value).ok());
-        let Some(Entity::Action(action)) = entity else { continue };
-        let name = filter_name(action.path.package.as_ref(), None, &action.name);
-        let call_type = call_type(&action);
-        let is_web = action.annotations.get(WEB_EXPORT).is_some_and(|value| value.as_str() == "true");
-        let refusals = (is_web && call_type != CallType::App).then_some(CallType::Refusal);
-        for call_type in [call_type].into_iter().chain(refusals) {
-            let callee = Callee { name: name.clone(), call_type };
-            if all.len() < MAX_SERIES as usize || all.contains_key(&callee) {
-                let series = all.entry(callee.clone()).or_insert_with(|| new(callee, CallCounts::default()));
-                series.serves_http |= is_web || call_type == CallType::App;
+    let mut add = |callee: Callee, serves_http: bool| {
+        let has_room: bool = all.len() < MAX_SERIES as usize;
+        if has_room || all.contains_key(&callee) {
+            all.entry(callee.clone()).or_insert_with(|| new(callee, CallCounts::default())).serves_http |= serves_http;
+        }
+        has_room
+    };
+    for name in names(meta, namespace, Collection::Actions, None)? {
+        let Some(Entity::Action(action)) = read(meta, name)? else { continue };
+        for (callee, serves_http) in callees(&action, None) {
+            add(callee, serves_http);
+        }
+    }
+    for trigger in names(meta, namespace, Collection::Triggers, None)? {
+        add(Callee { name: trigger.name.as_str().into(), call_type: CallType::Trigger }, false);
+    }
+    'bindings: for binding in names(meta, namespace, Collection::Packages, None)? {
+        for name in bound_actions(meta, namespace, &binding)? {
+            let Some(Entity::Action(action)) = read(meta, name)? else { continue };
+            if !callees(&action, Some(&binding)).all(|(callee, serves_http)| add(callee, serves_http)) {
+                break 'bindings;
             }
         }
     }
     Ok(all.into_values().collect())
+}
+
+/// The series of `action`, and whether each counts HTTP responses.
+fn callees(action: &Action, binding: Option<&FullyQualifiedName>) -> impl Iterator<Item = (Callee, bool)> {
+    let name = filter_name(action.path.package.as_ref(), binding, &action.name);
+    let own: CallType = call_type(action);
+    let is_web = action.annotations.get(WEB_EXPORT).is_some_and(|value| value.as_str() == "true");
+    let other: Option<(CallType, bool)> = match own {
+        CallType::App => Some((CallType::Task, false)),
+        _ => is_web.then_some((CallType::Refusal, true)),
+    };
+    let types = once((own, is_web || own == CallType::App)).chain(other);
+    types.map(move |(call_type, serves_http)| (Callee { name: name.clone(), call_type }, serves_http))
+}
+
+/// The actions that `namespace` may call through its package `name`, if that is a binding.
+fn bound_actions(
+    meta: &MetaReader,
+    namespace: &EntityName,
+    name: &FullyQualifiedName,
+) -> Result<Vec<FullyQualifiedName>, StoreError> {
+    let Some(Entity::Package(package)) = read(meta, name.clone())? else { return Ok(Vec::new()) };
+    let Some(binding) = &package.binding else { return Ok(Vec::new()) };
+    match read(meta, binding.fqn())? {
+        Some(Entity::Package(bound)) if bound.publish || bound.namespace == *namespace => {
+            names(meta, &bound.namespace, Collection::Actions, Some(&bound.name))
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn names(
+    meta: &MetaReader,
+    namespace: &EntityName,
+    collection: Collection,
+    package: Option<&EntityName>,
+) -> Result<Vec<FullyQualifiedName>, StoreError> {
+    let mut names: Vec<FullyQualifiedName> = Vec::new();
+    meta.visit_names(namespace, collection, package, &mut |name| {
+        names.push(name);
+        if names.len() < MAX_SERIES as usize { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(names)
+}
+
+/// `None` also for a corrupt entity, which its other readers report.
+fn read(meta: &MetaReader, name: FullyQualifiedName) -> Result<Option<Entity>, StoreError> {
+    Ok(meta.get(&MetaKey::Entity(name))?.and_then(|stored| codec::decode::<Entity>(&stored.value).ok()))
 }
 
 fn call_type(action: &Action) -> CallType {

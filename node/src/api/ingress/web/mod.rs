@@ -183,6 +183,13 @@ impl WebCall<'_> {
         Ok(self.with_cors(target, response))
     }
 
+    /// Lets the request's ID lead to the activation `id`, whose response the visitor does not get.
+    fn note_unanswered(&self, target: &Target, id: ActivationId) {
+        if let Some(services) = &self.state.services {
+            services.unanswered_requests.note(&target.owner.namespace, &self.transaction.0, id);
+        }
+    }
+
     fn is_default_preflight(&self, target: &Target) -> bool {
         self.method() == Method::OPTIONS.as_str() && !target.has_custom_options
     }
@@ -239,7 +246,10 @@ impl WebCall<'_> {
                     let response = responder.take_reply(&record.response).map(|reply| reply.into_response(None));
                     let response = self.of_activation(&record.activation_id, response, target.rules)?;
                     let admitted = body.budget().results.admit(&target.owner.namespace, response);
-                    admitted.unwrap_or_else(|error| self.refusal(&error))
+                    admitted.unwrap_or_else(|error| {
+                        self.note_unanswered(target, record.activation_id);
+                        self.refusal(&error)
+                    })
                 }
                 Ok(Answered::Stream(Opened { activation_id, head, body })) => {
                     // A response without this body cancels the stream.
@@ -248,11 +258,19 @@ impl WebCall<'_> {
                     self.of_activation(&activation_id, response, target.rules)?
                 }
                 Ok(Answered::Whole(Invoked::Accepted(id))) => {
+                    self.note_unanswered(target, id);
                     let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
                     respond::name_activation(&mut response, &id);
                     response
                 }
-                Err(error) => self.refused(target, error).unwrap_or_else(|error| self.refusal(&error)),
+                Err(error) => match error.activation() {
+                    // The action has started, so this is no refusal.
+                    Some(id) => {
+                        self.note_unanswered(target, id);
+                        self.refusal(&error)
+                    }
+                    None => self.refused(target, error).unwrap_or_else(|error| self.refusal(&error)),
+                },
             },
             // OpenWhisk's HTTP library sends this error, and it does not indent.
             Err(error @ ArgumentsError::Malformed(_)) => ApiError::from(error).respond(self.transaction),

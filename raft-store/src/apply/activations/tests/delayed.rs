@@ -10,7 +10,7 @@ use protocol::{
 use super::*;
 use crate::{
     key_spaces::{DelayTimers, DelayedCalls, DelayedQueues},
-    query::delayed::{due_times, page},
+    query::delayed::{due, page},
 };
 
 const NO_LIMIT: DelayedSize = DelayedSize { count: u64::MAX, bytes: u64::MAX };
@@ -39,7 +39,10 @@ fn cancelled(count: u64) -> ShardReply {
 }
 
 fn wake(shard: &mut Shard, now_ms: u64, backlog_limit: u32) -> u64 {
-    match shard.at(now_ms, &ShardOp::Delay(Arc::new(DelayOp::Wake { backlog_limit }))) {
+    // The stamp of the entry decides what is due, whichever namespaces the leader names.
+    let namespaces = due(&shard.state, u64::MAX).unwrap().backlogs;
+    let limits = namespaces.into_iter().map(|(namespace, _)| (namespace, backlog_limit)).collect();
+    match shard.at(now_ms, &ShardOp::Delay(Arc::new(DelayOp::Wake { limits }))) {
         ShardReply::Delay(DelayReply::Woken { count }) => count,
         other => panic!("{other:?}"),
     }
@@ -62,7 +65,7 @@ fn a_call_waits_outside_the_backlog_and_never_starts_early() {
     let (late, soon) = (id_at(NOW + 300 * DAY_MS, 1), id_at(NOW + HOUR, 2));
     assert_eq!([late, soon].map(|id| shard.run(&delay(id))), [ShardReply::Accepted, ShardReply::Accepted]);
     assert_eq!((waiting(&shard).0, shard.backlog(), shard.unfinished(soon)), (vec![soon, late], 0, None));
-    assert_eq!(due_times(&shard.state, 10).unwrap().with_room_ms, Some(NOW + HOUR));
+    assert_eq!(due(&shard.state, NOW).unwrap().next_ms, Some(NOW + HOUR));
     assert_eq!(shard.run(&start(soon, ME, 0)), ShardReply::NotGranted);
 
     assert_eq!(wake(&mut shard, NOW + HOUR - 1, 10), 0);
@@ -102,8 +105,7 @@ fn a_full_backlog_delays_only_its_own_namespace_and_drops_nothing() {
 
     assert_eq!(wake(&mut shard, NOW + 10, 2), 2);
     assert_eq!(waiting(&shard).0, calls[1..]);
-    let times = due_times(&shard.state, 2).unwrap();
-    assert_eq!((times.with_room_ms, times.without_room_ms), (None, Some(NOW + 2)));
+    assert_eq!(due(&shard.state, NOW + 10).unwrap().backlogs, [(namespace(), 2)]);
     shard.run(&finish(id(0), ME, true));
     assert_eq!(wake(&mut shard, NOW + 30 * DAY_MS, 2), 1);
     assert_eq!(waiting(&shard).0, calls[2..]);
@@ -132,7 +134,7 @@ fn only_its_namespace_cancels_a_call_and_only_while_it_waits() {
     assert_eq!(shard.run(&cancel(namespace(), first)), cancelled(1));
     assert!(shard.record(first).is_some());
     assert_eq!(common::get::<Work>(&shard.state, &first).unwrap(), None);
-    assert_eq!(due_times(&shard.state, 10).unwrap().with_room_ms, Some(NOW + 2));
+    assert_eq!(due(&shard.state, NOW).unwrap().next_ms, Some(NOW + 2));
     assert_eq!(wake(&mut shard, NOW + 2, 10), 1);
     assert_eq!(shard.run(&cancel(namespace(), second)), cancelled(0));
     assert_nothing_is_left(&shard);

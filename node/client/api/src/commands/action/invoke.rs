@@ -3,10 +3,11 @@
 use protocol::{ActivationId, delay::MAX_DELAY_MS, ordering::MAX_KEY_BYTES};
 
 use crate::{
-    Client, Collection, Connection, Error, Name, Outcome, Route,
+    ApiError, Client, Collection, Connection, Error, Name, Outcome, Route,
     commands::{
         activation::{delayed, steps, time},
         entity::Target,
+        lookup::{job::Job, progress},
         values::{Assignments, IdempotencyKey, Parameters},
     },
     output::{self, bold, clean},
@@ -68,10 +69,19 @@ impl Invoke {
             super::history::require_versions(&target)?;
             route = route.query("version", version);
         }
-        let invocation =
-            target.client.invoke_at(route, &self.parameters.read()?, blocking).map_err(target.unable("invoke"))?;
+        let mut invoked = target.client.invoke_at(route, &self.parameters.read()?, blocking);
+        if is_delayed && let Err(Error::Api(refusal @ ApiError { status: 422, .. })) = &mut invoked {
+            refusal.hint = Some("the delay is part of the payload, so another time needs another key".to_owned());
+        }
+        let invocation = invoked.map_err(target.unable("invoke"))?;
         let (name, id) = (target.name.to_string(), &invocation.activation_id);
         if is_delayed && !target.json {
+            // The earlier call may have run or been cancelled.
+            if invocation.reply.is_replay {
+                let job = Job::find(&target.client, id).ok();
+                let state: String = job.as_ref().map_or_else(|| "has no record.".to_owned(), progress::describe);
+                return output::ok(format_args!("the key belongs to the call {}, which {state}", bold(id)));
+            }
             // The ID of a delayed call carries its due time.
             let due = id.parse::<ActivationId>().map(|id| time::with_zone(id.unix_ms())).unwrap_or_default();
             return output::ok(format_args!("delayed {} until {due} with id {}", bold(&name), bold(id)));

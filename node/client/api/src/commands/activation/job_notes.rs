@@ -33,7 +33,10 @@ pub(super) fn fetch(client: &Client, id: &str) -> Result<Activation, Error> {
         Some(Ok(job)) => match (job.outcome(), job.kind) {
             (Some(outcome), _) => return Activation::fetch(client, &outcome.activation_id),
             (None, LookupKind::Map | LookupKind::Item) => Some(map_hint(id, &job.id)),
-            (None, _) => Some(format!("{} {} Add --wait to wait for its outcome", job.name, progress::describe(&job))),
+            (None, _) => Some(match items::map_of(client, id) {
+                Some(map) => map_hint(id, &map),
+                None => format!("{} {} Add --wait to wait for its outcome", job.name, progress::describe(&job)),
+            }),
         },
         Some(Err(unknown)) if is_unknown_id(&unknown) => Some(format!(
             "nothing delayed, queued or running has this ID either; `whisp lookup {id}` says what is not kept"

@@ -25,6 +25,8 @@ use crate::{
 const LINES_BEFORE_MS: u64 = 50;
 const LINES_AFTER_MS: u64 = 250;
 const MAX_APP_LINES: usize = 200;
+/// `activation get` shows the rest of a longer line.
+const MAX_LINE_CHARS: usize = 4000;
 
 pub(super) fn print(client: &Client, job: &Job) -> Result<(), Error> {
     match job.kind {
@@ -40,7 +42,7 @@ pub(super) fn print(client: &Client, job: &Job) -> Result<(), Error> {
         LookupKind::Activation | LookupKind::Fire | LookupKind::Request => {}
     }
     output::line(&format!("{} {}", bold(&job.name), clean(&progress::describe(job))))?;
-    print_facts(job)?;
+    print_facts(client, job)?;
     if job.attempts.len() > 1 || job.outcome().is_none() && !job.attempts.is_empty() {
         print_activations("ATTEMPT", job.attempts.iter().map(|it| (table::cell(&it.attempt()), it)))?;
     }
@@ -53,7 +55,8 @@ pub(super) fn print(client: &Client, job: &Job) -> Result<(), Error> {
         }
     }
     if job.state() == Some(JobState::Running) {
-        output::line(&advice(format!("\nTo see its output so far, run `whisp logs {}`.", clean(&job.name))))?;
+        output::line("")?;
+        output::line(&advice(format!("To see its output so far, run `whisp logs {}`.", clean(&job.name))))?;
     }
     if !job.others.is_empty() {
         output::line(&clean_paragraph("Other activations with this request ID:", &job.others))?;
@@ -61,7 +64,7 @@ pub(super) fn print(client: &Client, job: &Job) -> Result<(), Error> {
     Ok(())
 }
 
-fn print_facts(job: &Job) -> Result<(), Error> {
+fn print_facts(client: &Client, job: &Job) -> Result<(), Error> {
     let mut facts: Vec<(&str, String)> = vec![("ID", job.id.clone())];
     if let Some(last) = job.outcome() {
         let text = |name: &str| last.annotation(name).and_then(Value::as_str).map(str::to_owned);
@@ -74,17 +77,29 @@ fn print_facts(job: &Job) -> Result<(), Error> {
             ("Request ID", text(request_id::ANNOTATION)),
             ("HTTP status", last.http_status().map(|status| status.to_string())),
             ("Started", Some(time::with_zone(last.start))),
-            ("Duration", (last.end > 0).then(|| time::duration(last.duration))),
-            ("Waited", duration("waitTime")),
+            // The `duration` of a sequence leaves out the waits of its steps.
+            (
+                "Duration",
+                (last.end > 0).then(|| time::duration(last.duration.max(last.end.saturating_sub(last.start)))),
+            ),
+            ("Waited", duration("waitTime").filter(|_| last.kind() != Some("sequence"))),
             ("Cold start", duration("initTime")),
             ("Node", text("node")),
             ("Version", Some(last.version.clone())),
             ("Part of", Some(last.cause.clone()).filter(|cause| !cause.is_empty())),
-            ("Dead letter", text(DEAD_LETTER)),
+            ("Dead letter", text(DEAD_LETTER).map(|id| describe_dead_letter(client, id))),
         ];
         facts.extend(known.into_iter().filter_map(|(label, value)| Some((label, value?))));
     }
     facts.iter().try_for_each(|(label, value)| output::line(&format!("  {label:13}{}", clean(value))))
+}
+
+/// A redrive starts a job with another ID, and the record of the failed one does not change.
+fn describe_dead_letter(client: &Client, id: String) -> String {
+    match client.get(&Route::new(["namespaces", DEFAULT_NAMESPACE, "dead-letters", &id])) {
+        Err(error) if error.is_not_found() => format!("{id}, which has since been purged or redriven as a new job"),
+        _ => id,
+    }
 }
 
 /// Prints what only the whole record of the last attempt has.
@@ -120,7 +135,9 @@ fn print_output(heading: &str, lines: &[String], record: &Activation) -> Result<
     if !unseen.is_empty() {
         output::line(&clean_paragraph("Error:", &unseen))?;
     }
-    if record.response.success && record.response.result.is_some() && record.http_status().is_none() {
+    // The body of a response may be a page, so only that of an error is shown.
+    let is_of_interest = record.annotation(APP_REQUEST).is_none() && record.http_status().is_none_or(|it| it >= 400);
+    if record.response.success && record.response.result.is_some() && is_of_interest {
         let result: Vec<String> = output::pretty(record.result_json()).lines().map(str::to_owned).collect();
         output::line(&clean_paragraph("Result:", &result))?;
     }
@@ -141,7 +158,10 @@ fn print_steps(client: &Client, sequence: &Activation) -> Result<(), Error> {
     }
     let failed = steps.last().filter(|(_, step)| step.is_some() && !sequence.response.success);
     let last: Option<Activation> = failed.map(|(id, _)| Activation::fetch(client, id)).transpose()?;
-    let own_log = last.iter().filter(|step| step.steps().is_empty()).flat_map(|step| &step.logs);
+    if let Some(nested) = last.as_ref().filter(|step| !step.steps().is_empty()) {
+        return print_steps(client, nested);
+    }
+    let own_log = last.iter().flat_map(|step| &step.logs);
     let lines: Vec<String> = own_log.map(|line| strip_prefix(line).to_owned()).collect();
     print_output("Log of the last step:", &lines, sequence)
 }
@@ -170,10 +190,11 @@ fn print_activations<'a>(label: &str, rows: impl Iterator<Item = (String, &'a Ac
     let row = |(place, it): (String, &Activation)| {
         let texts: [&str; 3] = [it.path(), &it.activation_id, it.short_status()];
         let [name, id, status] = texts.map(|text| clean(text).into_owned());
-        vec![place, name, id, time::with_zone(it.start), status, time::duration(it.duration)]
+        let waited: Option<String> = it.annotation("waitTime").and_then(Value::as_u64).map(time::duration);
+        vec![place, name, id, time::with_zone(it.start), status, table::cell(&waited), time::duration(it.duration)]
     };
     output::line("")?;
-    table::print_table(&[label, "NAME", "ID", "STARTED", "STATUS", "DURATION"], rows.map(row))
+    table::print_table(&[label, "NAME", "ID", "STARTED", "STATUS", "WAITED", "DURATION"], rows.map(row))
 }
 
 /// What the servers of the request's version wrote on its node while it ran.
@@ -201,6 +222,14 @@ fn app_lines(client: &Client, request: &Activation) -> Result<Vec<String>, Error
 
 /// The indentation keeps a user's line from passing for a heading.
 fn clean_paragraph(heading: &str, lines: &[String]) -> String {
-    let indented = lines.iter().map(|line| format!("\n  {}", output::stdout_log_text(line).replace('\n', "\n  ")));
+    let indent = |line: &String| format!("\n  {}", output::stdout_log_text(&shortened(line)).replace('\n', "\n  "));
+    let indented = lines.iter().map(indent);
     format!("\n{}{}", bold(heading), indented.collect::<String>())
+}
+
+fn shortened(line: &str) -> String {
+    match line.char_indices().nth(MAX_LINE_CHARS) {
+        Some((end, _)) => format!("{}… ({} more bytes)", &line[..end], line.len() - end),
+        None => line.to_owned(),
+    }
 }
