@@ -155,10 +155,12 @@ function ofCalls({ name, errors, calls, version, isFromRecords }: FailedCalls): 
 
 function ofDeadLetters(letters: DeadLetter[]): Problem[] {
   const atLeast = letters.length >= MAX_DEAD_LETTERS ? 'at least ' : '';
-  return [...new Set(letters.map(({ action }) => action))].map((name) => {
-    const count = letters.filter(({ action }) => action === name).length;
+  return [...new Set(letters.map(({ action }) => action))].map((qualified) => {
+    const count = letters.filter(({ action }) => action === qualified).length;
+    // The other sources name a function without its namespace.
+    const name = qualified.slice(qualified.indexOf('/') + 1);
     const summary = `It has ${atLeast}${plural(count, 'dead letter')} to redrive or delete.`;
-    const about = { key: `dead letters:${name}`, culprit: name, subject: 'Work', name } as const;
+    const about = { key: `dead letters:${qualified}`, culprit: name, subject: 'Work', name } as const;
     return { ...about, tone: 'warning', failures: count, href: href(['dead-letters']), summary };
   });
 }
