@@ -39,7 +39,7 @@ require('./harness').run(async (tools) => {
   await fill({ Name: 'yearly', 'Cron pattern': '0 0 1 1 *' });
   await submit();
   await until(async () => assert.match((await alerts()).join(), /^yearly: the cron pattern's month '1' means feb/));
-  assert.match(await page.locator('dt:text-is("Next fire") + dd').textContent(), /^Feb 1, \d{4}, 00:00:00$/);
+  assert.match(await page.locator('dt:text-is("Next fire") + dd').textContent(), /^Feb 1, \d{4}, 00:00:00 UTC$/);
   await press('Dismiss');
   await press('Delete');
   await submit();

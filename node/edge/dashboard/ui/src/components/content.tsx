@@ -151,12 +151,17 @@ export function Time({ ms }: { ms: number | null | undefined }) {
 export function Timestamp({ ms }: { ms: number }) {
   const date = new Date(ms);
   const isToday = date.toDateString() === new Date().toDateString();
+  const [clock, ...zone] = formatTime(ms).split(' ');
   return (
     <time dateTime={date.toISOString()} title={formatDateTime(ms)}>
-      <span className="day">{isToday ? 'Today' : formatDate(ms)},</span> {formatTime(ms)}
+      <span className="day">{isToday ? 'Today' : formatDate(ms)},</span> {clock}{' '}
+      <span className="zone">{zone.join(' ')}</span>
     </time>
   );
 }
+
+/** The widths of a column of timestamps, with room for the zone. */
+export const TIMESTAMP_WIDTHS = { width: 240, narrowWidth: 116 };
 
 /** An ID or URL with a button that copies it. */
 export function Copyable({ text, label }: { text: string; label?: string }) {

@@ -1,5 +1,19 @@
 export { Button, CopyButton, IconButton, LinkButton } from './Button';
-export { Badge, Card, Command, Copyable, Facts, Meter, Page, Stat, Stats, Time, Timestamp, type Tone } from './content';
+export {
+  Badge,
+  Card,
+  Command,
+  Copyable,
+  Facts,
+  Meter,
+  Page,
+  Stat,
+  Stats,
+  Time,
+  Timestamp,
+  TIMESTAMP_WIDTHS,
+  type Tone,
+} from './content';
 export { ConfirmDialog, FormDialog, InfoDialog } from './Dialog';
 export { JsonField, SearchField, Segmented, Select, Switch, TextField } from './fields';
 export { Icon, type IconName } from './Icon';

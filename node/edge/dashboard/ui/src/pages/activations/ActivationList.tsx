@@ -14,6 +14,7 @@ import {
   Switch,
   Table,
   Timestamp,
+  TIMESTAMP_WIDTHS,
   type Column,
 } from '../../components';
 import { formatDateTime, formatDuration, plural, shellWord } from '../../format';
@@ -75,7 +76,7 @@ const APP_WORK = titleColumn('Request or task', (record) => appWorkOf(record) ??
 const COLUMNS: Column<ActivationSummary>[] = [
   { header: 'Status', width: 156, narrowWidth: 140, cell: (record) => <StatusBadge record={record} /> },
   { header: 'HTTP', width: 60, secondary: true, cell: httpStatusOf },
-  { header: 'Started', width: 220, narrowWidth: 112, cell: (record) => <Timestamp ms={record.start} /> },
+  { header: 'Started', ...TIMESTAMP_WIDTHS, cell: (record) => <Timestamp ms={record.start} /> },
   { header: 'Kind', width: 110, secondary: true, cell: (record) => <span className="muted">{kindOf(record)}</span> },
   {
     // IDs begin with a timestamp, so only their ends differ.

@@ -3,7 +3,7 @@ import { useState } from 'react';
 
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
-import { Button, Card, Loaded, Table, Time, Timestamp, type Column } from '../../components';
+import { Button, Card, Loaded, Table, Time, Timestamp, TIMESTAMP_WIDTHS, type Column } from '../../components';
 import { links } from '../../links';
 import { CancelDialog, LIMIT, POLL_INTERVAL_MS } from './ActiveList';
 
@@ -16,7 +16,7 @@ interface DelayedCall {
 
 const COLUMNS: Column<DelayedCall>[] = [
   { header: 'Name', narrowWidth: 70, cell: ({ name }) => name },
-  { header: 'Starts', width: 220, narrowWidth: 120, cell: ({ due }) => <Timestamp ms={due} /> },
+  { header: 'Starts', ...TIMESTAMP_WIDTHS, cell: ({ due }) => <Timestamp ms={due} /> },
   { header: 'Created', width: 150, secondary: true, cell: ({ created }) => <Time ms={created} /> },
 ];
 

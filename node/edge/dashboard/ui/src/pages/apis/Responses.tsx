@@ -2,7 +2,18 @@ import { useState } from 'react';
 
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
-import { Badge, Card, CopyButton, EmptyState, Loaded, Switch, Table, Timestamp, type Column } from '../../components';
+import {
+  Badge,
+  Card,
+  CopyButton,
+  EmptyState,
+  Loaded,
+  Switch,
+  Table,
+  Timestamp,
+  TIMESTAMP_WIDTHS,
+  type Column,
+} from '../../components';
 import { formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { useQueryParam } from '../../router';
@@ -36,7 +47,7 @@ export function Responses({ api }: { api: Api }) {
   const keyName = useKeyNames(api);
 
   const columns: Column<LoggedResponse>[] = [
-    { header: 'Time', cell: (row) => <Timestamp ms={row.time} />, width: 190, narrowWidth: 94 },
+    { header: 'Time', cell: (row) => <Timestamp ms={row.time} />, ...TIMESTAMP_WIDTHS },
     { header: 'Status', narrowWidth: 54, cell: (row) => <Status status={row.status} />, width: 76 },
     {
       header: 'Request',

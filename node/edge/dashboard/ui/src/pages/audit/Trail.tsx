@@ -1,5 +1,15 @@
 import { useApi } from '../../api/queries';
-import { Button, Card, EmptyState, IconButton, Loaded, Table, Timestamp, type Column } from '../../components';
+import {
+  Button,
+  Card,
+  EmptyState,
+  IconButton,
+  Loaded,
+  Table,
+  Timestamp,
+  TIMESTAMP_WIDTHS,
+  type Column,
+} from '../../components';
 import { plural } from '../../format';
 import { useQueryParam, type Query } from '../../router';
 import './audit.css';
@@ -29,7 +39,7 @@ export function Trail({ path, filter, showsNamespace }: { path: string; filter?:
     keepPrevious: true,
   });
   const columns: Column<Entry>[] = [
-    { header: 'Time', width: 190, narrowWidth: 100, cell: ({ time }) => <Timestamp ms={time} /> },
+    { header: 'Time', ...TIMESTAMP_WIDTHS, cell: ({ time }) => <Timestamp ms={time} /> },
     {
       header: 'Who',
       width: 300,

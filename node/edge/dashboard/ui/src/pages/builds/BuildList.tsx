@@ -1,6 +1,6 @@
 import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
-import { Card, EmptyState, Loaded, Table, Timestamp, type Column } from '../../components';
+import { Card, EmptyState, Loaded, Table, Timestamp, TIMESTAMP_WIDTHS, type Column } from '../../components';
 import { formatDuration, MISSING } from '../../format';
 import { links } from '../../links';
 import { StateBadge } from '../apps/StateBadge';
@@ -12,7 +12,7 @@ const RELOAD_MS = 10_000;
 const COLUMNS: Column<Build>[] = [
   { header: 'Name', cell: ({ name }) => name },
   { header: 'Outcome', width: 120, narrowWidth: 100, cell: ({ outcome }) => <StateBadge state={outcome} /> },
-  { header: 'Started', width: 190, narrowWidth: 94, cell: ({ start }) => <Timestamp ms={start} /> },
+  { header: 'Started', ...TIMESTAMP_WIDTHS, cell: ({ start }) => <Timestamp ms={start} /> },
   { header: 'Duration', width: 100, secondary: true, cell: ({ start, end }) => formatDuration(end - start) },
   { header: 'Error', secondary: true, cell: ({ error }) => (error ? <span title={error}>{error}</span> : MISSING) },
 ];
