@@ -57,7 +57,7 @@ require('./harness').run(async (tools) => {
   await page.getByRole('heading', { name: 'launch' }).waitFor();
   await expectAlerts([]);
   const nextFire = page.locator('dt:text-is("Next fire") + dd');
-  assert.equal(await nextFire.textContent(), `Mar 4, ${year}, 05:06:07`);
+  assert.equal(await nextFire.textContent(), `Mar 4, ${year}, 05:06:07 UTC`);
 
   // An alarm has a gap only after an outage of ten minutes, so the node's status is replaced.
   const lastGap = { message: 'Skipped <i>3</i> ticks.', date: new Date(Date.now() - 2.5 * HOUR_MS).toISOString() };

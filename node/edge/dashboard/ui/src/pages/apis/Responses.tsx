@@ -47,7 +47,7 @@ export function Responses({ api }: { api: Api }) {
   const keyName = useKeyNames(api);
 
   const columns: Column<LoggedResponse>[] = [
-    { header: 'Time', cell: (row) => <Timestamp ms={row.time} />, ...TIMESTAMP_WIDTHS },
+    { header: 'Time', cell: (row) => <Timestamp ms={row.time} />, ...TIMESTAMP_WIDTHS, narrowWidth: 106 },
     { header: 'Status', narrowWidth: 54, cell: (row) => <Status status={row.status} />, width: 76 },
     {
       header: 'Request',
@@ -59,7 +59,7 @@ export function Responses({ api }: { api: Api }) {
     },
     { header: 'Latency', cell: (row) => formatDuration(row.latencyMs), width: 90, align: 'end', secondary: true },
     { header: 'Key', cell: ({ key }) => (key ? keyName(key) : MISSING), width: 120, secondary: true },
-    { header: 'Outcome', narrowWidth: 104, cell: (row) => <Outcome response={row} />, width: 230 },
+    { header: 'Outcome', narrowWidth: 94, cell: (row) => <Outcome response={row} />, width: 230 },
     {
       header: 'Request ID',
       cell: ({ requestId }) => <CopyButton text={requestId} label={`Copy request ID ${requestId}`} />,
