@@ -222,13 +222,19 @@ impl ClusterHealth {
         self.reports.get(&node).is_some_and(|report| report.is_isolated) && 2 * isolated <= self.reports.len()
     }
 
+    /// The links of a peer that loses packets fail in turn, wherever the leader is, so they count against that peer only.
     pub(crate) fn penalty(&self, node: NodeId, least: LinkState) -> LeaderPenalty {
+        let is_blamed =
+            |peer: NodeId| self.faults.contains(&(peer, MemberFault::LosesPackets)) && self.is_outlier(peer);
+        let far_end = |(one, other)| if one == node { Some(other) } else { (other == node).then_some(one) };
+        let unreached: Vec<NodeId> =
+            self.faulty_links(least).into_iter().filter_map(far_end).filter(|peer| !is_blamed(*peer)).collect();
         LeaderPenalty {
             cannot_write: !self.disk(node).takes_writes(),
             is_isolated: self.is_isolated_by_own_fault(node),
             has_slow_uplink: self.uplink(node) >= least,
-            faulty_links: self.faulty_links(least).iter().filter(|link| link.0 == node || link.1 == node).count(),
-            unreached_irreplaceable: self.irreplaceable.iter().filter(|peer| self.link(node, **peer) >= least).count(),
+            faulty_links: unreached.len(),
+            unreached_irreplaceable: unreached.iter().filter(|peer| self.irreplaceable.contains(peer)).count(),
         }
     }
 }

@@ -49,6 +49,18 @@ fn leadership_stays_while_all_nodes_lose_or_regain_one_peer() {
 }
 
 #[test]
+fn leadership_does_not_chase_the_links_of_a_node_that_loses_packets() {
+    let mut health = ClusterHealth::with_links(&[(1, 4, LinkState::Broken)]);
+    health.storage_nodes = (1..=3).map(NodeId).collect();
+    health.irreplaceable.insert(NodeId(4));
+    assert_eq!(better_leaders(&health), [2, 3]);
+    health.faults.insert((NodeId(4), MemberFault::LosesPackets));
+    assert_eq!(better_leaders(&health), [0; 0]);
+    health.faults = [(NodeId(1), MemberFault::LosesPackets)].into();
+    assert_eq!(better_leaders(&health), [2, 3]);
+}
+
+#[test]
 fn leadership_does_not_return_to_a_link_that_may_be_flapping() {
     assert!(ClusterHealth::with_links(&[(2, 3, LinkState::Unstable)]).is_worse_leader(NodeId(2)));
     assert!(!ClusterHealth::with_links(&[(2, 3, LinkState::Suspect)]).is_worse_leader(NodeId(2)));
