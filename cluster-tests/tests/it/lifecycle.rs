@@ -290,7 +290,8 @@ fn output_and_crashes_between_calls_are_kept_under_the_actions_name() {
     }
     assert!(site.user.ok(&["logs", "a.js", "--tail", "50"]).contains("a.js[idle]"));
 
-    site.deploy("late.js", "const main = ({ text }) => { setTimeout(() => console.log(text), 50); return {}; }", &[]);
+    // A line that a busy machine writes before it has ended the call belongs to the record.
+    site.deploy("late.js", "const main = ({ text }) => { setTimeout(() => console.log(text), 800); return {}; }", &[]);
     for (text, is_stored) in [("first", "true"), ("private", "false"), ("last", "true")] {
         site.node.command(&["limits", "set", "tester", "--storeActivations", is_stored]);
         site.call("late.js", &json!({ "text": text }));
@@ -298,7 +299,7 @@ fn output_and_crashes_between_calls_are_kept_under_the_actions_name() {
             site.idle_log("late.js", text);
         } else {
             // Nothing shows that the node has dropped a line.
-            thread::sleep(Duration::from_secs(1));
+            thread::sleep(Duration::from_secs(2));
         }
     }
     assert_eq!(site.idle_log("late.js", "last"), "first\nlast");
