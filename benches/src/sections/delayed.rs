@@ -21,10 +21,15 @@ use crate::{
 
 const WAITING: u64 = 100_000;
 const CLIENTS: u32 = 64;
-/// For the work that storing has caused, such as compactions.
-const REST: Duration = Duration::from_secs(15);
+/// A node flushes its memtables a minute after its start, and then hourly. That flush and its compaction finish the
+/// storing of the calls, so the idle period begins after them.
+const REST: Duration = Duration::from_secs(70);
+/// The records of the timed calls are read this long after the last one was due.
+const RECORD_DELAY: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(60);
 const ROUND: Duration = Duration::from_millis(1500);
+/// A backlog spreads over hundreds of containers, and the rate triples while Node.js compiles its code in each of them.
+const WARM_UP_ROUNDS: u32 = 8;
 /// So many calls are timed. They are due one after the other, at this interval.
 const TIMED: u64 = 1000;
 const INTERVAL_MS: u64 = 10;
@@ -37,7 +42,7 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     let Some(binary) = &bench.whisp else { return Ok(section) };
     let alone = start(bench, binary, "delayed-none", 0).await?;
     let crowded = start(bench, binary, "delayed-many", WAITING).await?;
-    tokio::time::sleep(bench.time(REST)).await;
+    tokio::time::sleep(REST).await;
 
     let idle: Duration = bench.time(IDLE);
     let (idle_alone, idle_crowded) = tokio::try_join!(cpu_percent(&alone, idle), cpu_percent(&crowded, idle))?;
@@ -45,22 +50,25 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Section> {
     section.add_fact(format!("idle, {WAITING} waiting"), idle_crowded, "% of a core");
     section.budgets.push(Budget::at_most("idle CPU against none waiting", idle_crowded / idle_alone, 1.05, "x"));
 
-    let lateness: Vec<f64> = lateness_ms(&crowded).await?;
-    section.add_fact("median start after the due time", median(lateness.clone()), "ms");
-    let p99: f64 = lateness[lateness.len() * 99 / 100];
-    section.budgets.push(Budget::at_most("p99 of the start after the due time", p99, 1000.0, "ms"));
-
     let systems = [
         executed::system(ALONE, slice::from_ref(&alone)).await?,
         executed::system(CROWDED, slice::from_ref(&crowded)).await?.against(ALONE),
     ];
-    Comparison { clients: &[CLIENTS], rounds: bench.rounds(11, 3), duration: bench.time(ROUND), profiler: None }
-        .run(&systems, &mut section)
-        .await?;
+    let measured =
+        Comparison { clients: &[CLIENTS], rounds: bench.rounds(21, 3), duration: bench.time(ROUND), profiler: None };
+    let warm_up = Comparison { rounds: bench.rounds(WARM_UP_ROUNDS, 1), ..measured };
+    warm_up.run(&systems, &mut Section::new("delayed", String::new())).await?;
+    measured.run(&systems, &mut section).await?;
     drop(systems);
     let ratio = section.ratio(CROWDED, ALONE, CLIENTS).context("no ratio of the rates")?;
     section.budgets.push(Budget::at_least("executed 202s against none waiting", ratio.rate_ratio, 0.95, "x"));
     alone.stop()?;
+
+    // This comes last, because it leaves containers and records that the other node lacks.
+    let lateness: Vec<f64> = lateness_ms(&crowded).await?;
+    section.add_fact("median start after the due time", median(lateness.clone()), "ms");
+    let p99: f64 = lateness[lateness.len() * 99 / 100];
+    section.budgets.push(Budget::at_most("p99 of the start after the due time", p99, 1000.0, "ms"));
     crowded.stop()?;
     Ok(section)
 }
@@ -93,7 +101,7 @@ async fn lateness_ms(node: &Whisp) -> anyhow::Result<Vec<f64>> {
         let delay_ms: u128 = due.saturating_sub(began.elapsed()).as_millis();
         node.call(&node.request("POST", &format!("/delayed-calls/timed?delay={delay_ms}ms"), b"{}")).await?;
     }
-    tokio::time::sleep((last_due + REST / 3).saturating_sub(began.elapsed())).await;
+    tokio::time::sleep((last_due + RECORD_DELAY).saturating_sub(began.elapsed())).await;
 
     let mut lateness: Vec<f64> = Vec::new();
     for page in 0..TIMED / PAGE {
