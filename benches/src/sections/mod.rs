@@ -129,7 +129,7 @@ pub enum Question {
     BuildMemory,
     /// Uploads and downloads through a forwarding node, on loopback and over 100 Mbit/s with 20 ms of round trip
     Uploads,
-    /// An app under wrk and h2load, against nginx and Caddy; a team app against a public one
+    /// An app under wrk and h2load, against nginx, Caddy and --baseline; a team app against a public one
     Ingress,
     /// Calls with ordering keys, against Restate's virtual objects and unordered calls; also against --baseline
     Ordering,

@@ -1,4 +1,4 @@
-//! One Node.js server behind Whisp, nginx and Caddy, under wrk and h2load, and the cost of a sign-in.
+//! One Node.js server behind Whisp, nginx, Caddy and another build, under wrk and h2load, and the cost of a sign-in.
 
 use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
@@ -26,11 +26,14 @@ const STREAMS: u32 = 4;
 /// wrk runs for whole seconds.
 const ROUND: Duration = Duration::from_secs(1);
 const HOST: &str = "server.localhost";
+const BASELINE: &str = "baseline, HTTP/1.1";
 
 /// What both protocols' comparisons use.
 struct Testbed<'a> {
     folder: &'a Path,
     node: &'a Whisp,
+    /// A node of another build, with the same app.
+    baseline: Option<&'a Whisp>,
     /// The server that nginx and Caddy stand in front of.
     upstream: SocketAddr,
     comparison: Comparison<'a>,
@@ -48,20 +51,29 @@ pub(in crate::sections) async fn measure(bench: &Bench, options: &Options) -> an
 
     let provider = sign_in::Provider::start()?;
     let tls = whisp_testkit::free_address();
-    let mut setup = Setup::new(Backend::Process);
-    setup.tables = format!("[tls]\naddr = \"{tls}\"\ncertificates = [{{ cert = {pem:?} }}]\n");
-    setup.tables += &provider.config("guest");
-    let Some(node) = bench.start("ingress", setup).await? else { return Ok(section) };
-    deploy_server(&node, &nodejs).await?;
+    let setup = |tls: SocketAddr| Setup {
+        tables: format!("[tls]\naddr = \"{tls}\"\ncertificates = [{{ cert = {pem:?} }}]\n{}", provider.config("guest")),
+        ..Setup::new(Backend::Process)
+    };
+    let Some(node) = bench.start("ingress", setup(tls)).await? else { return Ok(section) };
+    let baseline = match &options.baseline {
+        Some(binary) => {
+            Some(Whisp::start(binary, &bench.folder, "ingress-old", setup(whisp_testkit::free_address())).await?)
+        }
+        None => None,
+    };
+    for node in baseline.iter().chain([&node]) {
+        deploy_server(node, &nodejs).await?;
+    }
     let upstream = whisp_testkit::free_address();
     let command = server_command(bench, &nodejs, upstream);
     let _server = Server::start(command, upstream, &bench.folder.join("app.log")).await?;
 
     let comparison = Comparison { clients: &[CLIENTS], rounds, duration: ROUND, profiler: options.profiler.as_ref() };
-    let testbed = Testbed { folder: &bench.folder, node: &node, upstream, comparison };
+    let testbed = Testbed { folder: &bench.folder, node: &node, baseline: baseline.as_ref(), upstream, comparison };
     testbed.compare_http2(tls, &pem, &mut section).await.context("HTTP/2")?;
     testbed.compare_http1(&mut section).await.context("HTTP/1.1")?;
-    node.stop()?;
+    baseline.into_iter().chain([node]).try_for_each(Whisp::stop)?;
     Ok(section)
 }
 
@@ -83,7 +95,7 @@ impl Testbed<'_> {
     async fn compare_http1(&self, section: &mut Section) -> anyhow::Result<()> {
         const PUBLIC: &str = "whisp, HTTP/1.1";
         const TEAM: &str = "whisp, HTTP/1.1, signed in to a team app";
-        let Address::Tcp(address) = self.node.address() else { bail!("wrk needs a plain TCP address") };
+        let address: SocketAddr = tcp_address(self.node)?;
         self.set_access("team").await?;
         let cookie = sign_in::cookie(address, HOST)?;
         // The access changes between rounds, so that both use the very same server process.
@@ -103,7 +115,14 @@ impl Testbed<'_> {
             ("nginx with Whisp's headers", 0.9, self.nginx(Forwarding::LikeWhisp, None).await?),
             ("nginx with three headers", 0.9, self.nginx(Forwarding::Minimal, None).await?),
         ];
-        self.compare(PUBLIC, whisp.into(), &peers, system, section).await?;
+        let mut systems: Vec<System<'_>> = whisp.into();
+        if let Some(node) = self.baseline {
+            systems.push(system(BASELINE, tcp_address(node)?).on([node]));
+        }
+        self.compare(PUBLIC, systems, &peers, system, section).await?;
+        if let Some(ratio) = section.ratio(PUBLIC, BASELINE, CLIENTS) {
+            section.budgets.push(Budget::at_least("throughput against the baseline", ratio.rate_ratio, 0.97, "x"));
+        }
         let ratio = section.ratio(TEAM, PUBLIC, CLIENTS).context("a row is missing")?;
         section.budgets.push(Budget::at_least("a team app against a public one", ratio.rate_ratio, 0.9, "x"));
         Ok(())
@@ -150,6 +169,11 @@ impl Testbed<'_> {
         let settings = serde_json::json!({ "access": access, "httpsRedirect": false }).to_string();
         self.node.call(&self.node.request("PUT", "/ingress/server", settings.as_bytes())).await.map(drop)
     }
+}
+
+fn tcp_address(node: &Whisp) -> anyhow::Result<SocketAddr> {
+    let Address::Tcp(address) = node.address() else { bail!("wrk needs a plain TCP address") };
+    Ok(address)
 }
 
 /// A proxy's label, the share of its throughput that Whisp should reach, and its process and version if it is installed.
