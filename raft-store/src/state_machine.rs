@@ -1,5 +1,26 @@
-//! The state machine of one group. It applies entries in batches, each written atomically with the resulting applied
-//! index and membership. It needs no fsync: the entries are durable, so a batch lost in a crash is applied again.
+//! The state machine of one group, and the loop that applies committed entries to it.
+//!
+//! openraft passes the committed entries in log order, and the loop cuts them into batches so that many entries share
+//! one write. The entries of a batch run one after another against an [`Overlay`], which buffers their writes in
+//! memory and shows each entry the writes of the earlier ones. The loop then writes the overlay to RocksDB, notifies
+//! the [`Observer`], publishes the applied index and sends the replies, in that order. A small batch runs inline on
+//! the Raft runtime, and a large or expensive one runs as blocking work.
+//!
+//! # Invariants
+//!
+//! - A batch is written atomically with its applied index and membership, so the stored state is always the result of
+//!   a prefix of the log. The write needs no fsync: the entries are durable, so a batch that is lost in a crash is
+//!   applied again.
+//! - Replicas cut the same log into different batches, so the effect of an entry must not depend on where its batch
+//!   begins or ends. A checksum entry always ends its batch, because it covers the state at exactly its index.
+//! - The observer runs before the applied index is published. A reader that sees index `n` therefore also finds the
+//!   changes up to `n` in the observer's caches. Read leases depend on this order.
+//! - A refused command is an ordinary reply, whereas an error stops the group. If an entry fails, nothing of its batch
+//!   is written. Skipping the entry would make this replica differ from the others.
+//!
+//! For example, suppose that entry 11 accepts an activation and entry 12 starts it. In one batch, entry 12 finds the
+//! activation in the overlay, and one write stores both effects with the applied index 12. If a crash loses that write,
+//! the replica restarts at index 10 and applies both entries again, together or separately, with the same result.
 
 use std::{
     io,
@@ -38,7 +59,7 @@ use crate::{
 /// Maximum number of entries in a batch, whose replies are sent together.
 const BATCH_ENTRIES: usize = 1024;
 /// A batch within these limits takes a millisecond or two, mostly in memory, and is applied inline. Moving this
-/// thread's tasks to another would cost more.
+/// thread's other tasks to another thread would cost more.
 const BRIEF_OPS: usize = 128;
 const BRIEF_BYTES: usize = 256 << 10;
 /// Size limit of a batch's commands, in bytes.
@@ -54,7 +75,7 @@ pub struct StateMachine {
 }
 
 /// The changes that the observer is notified of.
-#[allow(clippy::large_enum_variant)] // There is one for each batch, on the stack.
+#[allow(clippy::large_enum_variant)] // Each batch has only one value, which lives on the stack.
 enum Changes {
     Meta(Vec<MetaChange>),
     Shard(activations::Batch),
@@ -66,7 +87,7 @@ impl StateMachine {
         Self { inner, id, group, observer }
     }
 
-    /// Applies `entries` as one batch. Blocks.
+    /// Applies `entries` as one batch, and returns one reply per entry. The call blocks on RocksDB.
     pub(crate) fn apply_batch(&self, entries: &[Entry]) -> Result<Vec<Reply>, StoreError> {
         let Some(last) = entries.last() else { return Ok(Vec::new()) };
         // The read lock is held to the end, so that the generation cannot change. Installing a snapshot takes the write
@@ -216,12 +237,15 @@ fn is_checksum(entry: &Entry) -> bool {
 }
 
 /// The approximate size of `entry` in memory, to bound batches.
+///
+/// Some commands are small but expensive to apply. They count as more than [`BRIEF_BYTES`], so that their batch is
+/// never applied inline.
 fn weight(entry: &Entry) -> usize {
     let EntryPayload::Normal(command) = &entry.payload else { return 0 };
     match &command.body {
         CommandBody::Meta { command: MetaCommand::Write(txn), .. } => {
             let values = txn.ops.iter().map(|op| match op {
-                // A new level may build indexes.
+                // Raising the feature level may build indexes.
                 MetaOp::Put { key: MetaKey::Setting(name), .. } if name == FeatureLevel::SETTING => BRIEF_BYTES + 1,
                 MetaOp::Put { value, .. } => value.len(),
                 _ => 0,
@@ -239,7 +263,7 @@ fn weight(entry: &Entry) -> usize {
                 }
                 ShardOp::LogPart { lines: part, .. } => lines(part),
                 ShardOp::Kv(write) => write.changes.iter().map(protocol::kv::Change::weight).sum(),
-                // It reads much more than it holds, so it must not run on the Raft runtime.
+                // These ops may read much more data than they carry, so they must not block the Raft runtime.
                 ShardOp::Purge(_) | ShardOp::Map(_) | ShardOp::ForgetSessions(_) => BRIEF_BYTES + 1,
                 ShardOp::AddCalls(_) | ShardOp::DropBefore { .. } => BRIEF_BYTES + 1,
                 ShardOp::RetireSeries(_) | ShardOp::RaiseLevel(_) => BRIEF_BYTES + 1,

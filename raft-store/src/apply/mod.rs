@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use crate::{error::StoreError, key_spaces::KeySpace};
 
-/// Called for each key and value of a scan.
+/// The callback that a scan calls with each key and value. It returns `Break` to end the scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
 /// Read access to a group's state. Keys exclude the group and generation prefix.
@@ -27,7 +27,7 @@ pub trait ReadState {
     /// [`StoreError`] if the disk cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Whether each of `keys`, which must be sorted, exists. Cheaper than one `get` per key.
+    /// Whether each of `keys`, which must be sorted, exists. On disk, this is cheaper than one `get` per key.
     ///
     /// # Errors
     /// [`StoreError`] if the disk cannot be read.
@@ -73,7 +73,7 @@ pub(crate) fn put<S: KeySpace>(state: &mut (impl State + ?Sized), key: &S::Key, 
     put_as::<S>(state, key, value);
 }
 
-/// Like [`put`], for a borrowed type that has the same encoding as `S::Value`.
+/// Works like [`put`], but takes a borrowed type that has the same encoding as `S::Value`.
 pub(crate) fn put_as<S: KeySpace>(state: &mut (impl State + ?Sized), key: &S::Key, value: &(impl Serialize + ?Sized)) {
     state.put(S::key(key), codec::encode(value));
 }
@@ -136,7 +136,10 @@ pub(crate) fn count_down<S: KeySpace<Value = u64>>(state: &mut impl State, key: 
     Ok(())
 }
 
-/// The first key after all that begin with `prefix`. Empty (unbounded) for a prefix of only 0xff, which no space has.
+/// The first key that sorts after every key that begins with `prefix`.
+///
+/// No such key exists if the prefix consists only of 0xff bytes, and the result is then empty. No key space has such a
+/// prefix.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -12,43 +12,46 @@ use crate::error::StoreError;
 /// The deleted key ranges, and the written values by key (`None` for a deletion).
 pub type Writes = (Vec<(Vec<u8>, Vec<u8>)>, BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 
-/// `base` with writes on top.
+/// A view of `base` with buffered writes on top.
+///
+/// A key in `values` overrides a deleted range, and a deleted range overrides the base. That order is correct because
+/// deleting a range also removes its keys from `values`, so every value that remains in the range was written later.
 pub struct Overlay<R> {
     base: R,
     /// The newest value of each written key; `None` for a deletion.
-    newest: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Deleted ranges of the base. Later writes to these ranges are in `newest`.
-    dropped: Vec<(Vec<u8>, Vec<u8>)>,
+    values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Deleted ranges of the base. Later writes to these ranges are in `values`.
+    deleted_ranges: Vec<(Vec<u8>, Vec<u8>)>,
     /// A cache of reads from the base, because consecutive entries read the same keys.
-    read: RefCell<HashMap<Vec<u8>, Option<Vec<u8>>>>,
+    read_cache: RefCell<HashMap<Vec<u8>, Option<Vec<u8>>>>,
 }
 
 impl<R: ReadState> Overlay<R> {
     pub fn new(base: R) -> Self {
-        Self { base, newest: BTreeMap::new(), dropped: Vec::new(), read: RefCell::default() }
+        Self { base, values: BTreeMap::new(), deleted_ranges: Vec::new(), read_cache: RefCell::default() }
     }
 
     /// The writes to apply to the base. The caller must delete the ranges before it writes the values.
     pub fn into_writes(self) -> Writes {
-        (self.dropped, self.newest)
+        (self.deleted_ranges, self.values)
     }
 
-    fn is_dropped(&self, key: &[u8]) -> bool {
-        self.dropped.iter().any(|(from, to)| from.as_slice() <= key && key < to.as_slice())
+    fn is_in_deleted_range(&self, key: &[u8]) -> bool {
+        self.deleted_ranges.iter().any(|(from, to)| from.as_slice() <= key && key < to.as_slice())
     }
 }
 
 impl<R: ReadState> ReadState for Overlay<R> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.newest.get(key) {
+        match self.values.get(key) {
             Some(value) => Ok(value.clone()),
-            None if self.is_dropped(key) => Ok(None),
+            None if self.is_in_deleted_range(key) => Ok(None),
             None => {
-                if let Some(value) = self.read.borrow().get(key) {
+                if let Some(value) = self.read_cache.borrow().get(key) {
                     return Ok(value.clone());
                 }
                 let value = self.base.get(key)?;
-                self.read.borrow_mut().insert(key.to_vec(), value.clone());
+                self.read_cache.borrow_mut().insert(key.to_vec(), value.clone());
                 Ok(value)
             }
         }
@@ -58,7 +61,7 @@ impl<R: ReadState> ReadState for Overlay<R> {
         if from >= to {
             return Ok(());
         }
-        let mut ours = self.newest.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))).peekable();
+        let mut ours = self.values.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))).peekable();
         let mut stopped = false;
         self.base.scan(from, to, &mut |key, value| {
             // Buffered keys that sort before this key of the base are visited first.
@@ -73,7 +76,7 @@ impl<R: ReadState> ReadState for Overlay<R> {
             let flow = match ours.next_if(|(our_key, _)| our_key.as_slice() == key) {
                 Some((_, Some(our_value))) => visit(key, our_value)?,
                 Some((_, None)) => ControlFlow::Continue(()),
-                None if self.is_dropped(key) => ControlFlow::Continue(()),
+                None if self.is_in_deleted_range(key) => ControlFlow::Continue(()),
                 None => visit(key, value)?,
             };
             stopped = flow.is_break();
@@ -94,18 +97,18 @@ impl<R: ReadState> ReadState for Overlay<R> {
 
 impl<R: ReadState> State for Overlay<R> {
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.newest.insert(key, Some(value));
+        self.values.insert(key, Some(value));
     }
 
     fn delete(&mut self, key: Vec<u8>) {
-        self.newest.insert(key, None);
+        self.values.insert(key, None);
     }
 
     fn delete_range(&mut self, from: Vec<u8>, to: Vec<u8>) {
         if from >= to {
             return;
         }
-        self.newest.retain(|key, _| *key < from || *key >= to);
-        self.dropped.push((from, to));
+        self.values.retain(|key, _| *key < from || *key >= to);
+        self.deleted_ranges.push((from, to));
     }
 }

@@ -54,7 +54,8 @@ pub fn accept(
     Ok(ShardReply::Accepted)
 }
 
-/// Records the new work of `record` as skipped if it is a tick that meets an unfinished one. Returns whether it did.
+/// Records the new work of `record` as skipped if it is a scheduled task whose previous run has not ended. Returns
+/// whether the work was skipped.
 pub fn skip(state: &mut impl State, record: &Activation, batch: &mut Batch) -> Result<bool, StoreError> {
     let Some(skipped) = schedules::skipped(state, record)? else { return Ok(false) };
     batch.forget(&record.activation_id);
@@ -103,7 +104,7 @@ pub fn insert(
     store_payload(state, work, if_lost)
 }
 
-/// Stores what the scheduled activation of `if_lost` runs, and its retry policy.
+/// Stores the payload and the retry policy of an activation that [`schedule`] has added.
 pub fn store_payload(state: &mut impl State, work: &[u8], if_lost: &Activation) -> Result<(), StoreError> {
     let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
     payloads::store(state, &id, work, if_lost)?;
@@ -111,8 +112,8 @@ pub fn store_payload(state: &mut impl State, work: &[u8], if_lost: &Activation) 
     retries::register(state, namespace, id, work)
 }
 
-/// Adds `id` to the unfinished work, to the backlog of its namespace, and to the keys in `terms`. The caller stores its
-/// payload.
+/// Adds `id` to the unfinished work, to the backlog of its namespace, and to the ordering keys in `terms`. The caller
+/// stores its payload.
 pub fn schedule(
     state: &mut impl State,
     id: &ActivationId,
@@ -172,7 +173,8 @@ pub fn start(
         (None, Some(owner)) => {
             hold(state, id, Some(owner), UnfinishedValue { started: Some(session), ..unfinished });
             run_times::start(state, session, *id, now_ms)?;
-            // Work that starts together with its predecessor's end needs no delivery.
+            // An earlier op of this batch may have unblocked the work by ending its predecessor. The work has now
+            // started, so the leader no longer needs to notify its owner.
             batch.unblocked.retain(|work| work.id != *id);
             ShardReply::Granted
         }

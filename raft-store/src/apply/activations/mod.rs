@@ -66,7 +66,7 @@ pub const ID_RANGE_MS: u64 = 3_600_000;
 /// Minimum number of ids for which one batched lookup is cheaper than individual ones.
 const MANY: usize = 4;
 
-/// What a command changed, for the node's own bookkeeping.
+/// A change that a command made. The node uses these changes for its own bookkeeping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardChange {
     /// The work has no owner: its owner was fenced or released it, or it is a retry whose backoff began or ended.
@@ -100,9 +100,10 @@ pub struct Batch {
     pub(crate) deleted_records: Vec<ActivationId>,
     /// The accepted work that the current op has ended, and whose ordering keys it has yet to release.
     ended: Vec<(ActivationId, UnfinishedValue)>,
-    /// The items that the current op has ended, and whose maps it has yet to tell.
+    /// The items that the current op has ended, and whose maps it has yet to update.
     ended_items: Vec<maps::ItemEnd>,
-    /// How far the latest clock is ahead of the current command. It is added to new expiry times.
+    /// How far the latest clock is ahead of the current command's time. It is added to new expiry times, and is zero
+    /// unless the command was proposed while no majority of clocks agreed.
     clock_spread_ms: u64,
     /// A cache of [`Fences`] by node. Almost all ops come from the same few sessions.
     fences: BTreeMap<NodeId, Option<u64>>,
@@ -113,8 +114,11 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Prepares to apply `ops` to `state`. Almost all activations that they accept or finish are new, so if there are
-    /// many, batched lookups establish that in advance.
+    /// Prepares to apply `ops` to `state`.
+    ///
+    /// An op that accepts or finishes an activation must check whether the state already has its id, and the id is
+    /// almost always new. If there are many ids, this function checks them all in advance with batched lookups, which
+    /// saves those ops their individual reads.
     ///
     /// # Errors
     /// [`StoreError`] if the state cannot be read.
@@ -141,13 +145,15 @@ impl Batch {
         Ok(Self { new: ids.into_iter().collect(), ..Self::default() })
     }
 
-    /// Whether `id` is known to be absent from the state, without a read; false if unknown. The call consumes the
-    /// answer, so each op that may store the id calls it once.
+    /// Whether `id` is known to be absent from the state. If the result is false, the caller must read the state.
+    ///
+    /// The call consumes the answer, because the caller may go on to store the id. A later op of the same batch then
+    /// reads the state and finds the duplicate.
     fn is_new(&mut self, id: &ActivationId) -> bool {
         self.new.remove(id)
     }
 
-    /// Must be called by an op that stores `id` without calling [`Self::is_new`].
+    /// Stops treating `id` as absent. An op that stores `id` without calling [`Self::is_new`] must call this.
     fn forget(&mut self, id: &ActivationId) {
         self.new.remove(id);
     }
@@ -251,7 +257,7 @@ fn apply_checked(
         ShardOp::Map(op) => maps::apply(state, now_ms, op, batch),
         ShardOp::Purge(op) => purge::apply(state, op, batch),
         ShardOp::ForgetSessions(forgotten) => departed::forget(state, now_ms, forgotten, batch),
-        // Without the session's outcomes, a repeated proposal would look new.
+        // The outcomes of a forgotten session's writes are deleted, so a repeated proposal would look new.
         ShardOp::Kv(write) if batch.forgotten(state)?.contains(write.origin.session) => {
             Ok(ShardReply::Kv(Err(Refusal::Forgotten)))
         }

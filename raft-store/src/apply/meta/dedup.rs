@@ -27,6 +27,11 @@ pub enum Known {
     New { highest: Option<u64> },
 }
 
+/// Decides whether the proposal `origin` must be executed.
+///
+/// Proposals may commit out of order, so a sequence number below the session's highest can still be new. Within the
+/// window, a missing reply proves that the command has not run. Below the window, the reply may have been deleted, so
+/// the command is refused rather than possibly executed twice.
 pub fn look(state: &impl State, origin: Origin) -> Result<Known, StoreError> {
     if !sessions::is_open(state, origin.session)? {
         return Ok(Known::Reply(MetaReply::SessionClosed));
@@ -41,7 +46,7 @@ pub fn look(state: &impl State, origin: Origin) -> Result<Known, StoreError> {
     Ok(if is_forgotten { Known::Reply(MetaReply::SequenceForgotten) } else { Known::New { highest } })
 }
 
-/// Stores the reply to `origin`, and deletes those that left the window. `highest` comes from [`look`].
+/// Stores the reply to `origin`, and deletes the replies that left the window. `highest` comes from [`look`].
 pub fn keep_reply(
     state: &mut impl State,
     origin: Origin,

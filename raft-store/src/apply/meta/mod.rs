@@ -17,7 +17,7 @@ use protocol::{
 use super::State;
 use crate::error::StoreError;
 
-/// What a command changed, for caches.
+/// A change that a command made. The node updates its caches from these changes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MetaChange {
     Put {

@@ -1,4 +1,8 @@
-//! Sessions: one per process start of a node. Incarnations only increase, even across an expiry or a departure.
+//! The sessions in `meta`. A node opens a session when its process starts, and again if that session expires.
+//!
+//! Only the newest session of each node is stored, so a node has at most one open session. Its incarnations only
+//! increase, even across an expiry or a departure: once a node's record is deleted, [`Forgotten`] supplies the number
+//! that its next incarnation must exceed.
 
 use protocol::{SessionId, command::MetaReply, ids::NodeId};
 
@@ -38,7 +42,10 @@ pub fn open(
     Ok(MetaReply::SessionOpened { session, closed })
 }
 
-/// Like [`open`], but keeps and returns an open session that is newer than `expired`.
+/// Works like [`open`], but keeps and returns an open session that is newer than `expired`.
+///
+/// This makes the command safe to repeat. A delayed duplicate finds the session that the first copy opened, whereas
+/// [`open`] would close that session.
 pub fn reopen(
     state: &mut impl State,
     expired: SessionId,
@@ -83,7 +90,7 @@ pub fn forget(
     let others: Vec<NodeId> = apply::entries::<Sessions>(state)?.into_iter().map(|(node, _)| node).collect();
     let forgotten = apply::get::<Forgotten>(state, &())?.unwrap_or_default();
     apply::put::<Forgotten>(state, &(), &forgotten.with(session, &others));
-    // Makes the caches of sessions reload.
+    // The session had already ended. The change is reported again so that the caches of sessions reload.
     changes.push(MetaChange::SessionExpired(session));
     Ok(MetaReply::SessionExpired(true))
 }
