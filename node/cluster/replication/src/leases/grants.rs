@@ -16,40 +16,41 @@ pub struct Grants {
     /// Until this time, untracked leases of the previous process or an earlier term may be active. No vote is given, no
     /// lease granted and no write acknowledged.
     quiet_until: Duration,
-    /// Pending leadership transfers. Kept across terms, because openraft transfers whichever leadership it holds when
-    /// triggered.
-    pauses: u32,
+    /// The number of pending leadership transfers, during which no lease is granted. The count is kept across terms,
+    /// because openraft transfers whichever leadership it holds when it is triggered.
+    pending_transfers: u32,
     leading: Option<Leading>,
 }
 
 #[derive(Debug)]
 struct Leading {
     leader: Leader,
-    /// The highest index that any node has applied.
-    newest: u64,
+    /// The highest index that a node has applied or has been told to apply.
+    highest_index: u64,
     /// When [`Grants::silent`] was last called.
-    looked: Duration,
+    last_silence_check: Duration,
     sessions: BTreeMap<SessionId, Session>,
 }
 
 #[derive(Debug)]
 struct Session {
-    /// A closed one stays until its lease has ended: its process may still run.
+    /// Whether the session is open in `meta`. A closed session is tracked until its lease has ended, because its
+    /// process may still be running.
     open: bool,
-    heard: Duration,
-    /// `heard` is only the start of this leadership, so [`Grants::heard_before`] may correct it.
+    last_heard: Duration,
+    /// Whether `last_heard` is only the start of this leadership, so that [`Grants::heard_before`] may correct it.
     is_heard_assumed: bool,
     applied: u64,
     /// When the node last applied or received something, or had nothing left to apply.
-    progressed: Duration,
-    /// What the node has to apply to get its next lease, and since when.
-    goal: (u64, Duration),
+    last_progress: Duration,
+    /// The index that the node must apply to get its next lease, and when that goal was set.
+    apply_goal: (u64, Duration),
     /// Local time by which the last recorded lease has expired, allowing for clock drift.
-    until: Duration,
+    lease_expiry: Duration,
     /// Number of leases recorded.
-    recorded: u64,
+    leases_recorded: u64,
     /// When the last granted lease was recorded.
-    granted: Duration,
+    last_granted: Duration,
 }
 
 /// A lease that already delays writes but is not granted yet. If it is dropped, writes wait for it to expire.
@@ -59,28 +60,30 @@ pub struct Recorded {
     session: SessionId,
     leader: Leader,
     length: Duration,
-    at: Duration,
-    /// The lease's sequence number within the session, and the previous expiry time.
-    number: u64,
-    before: Duration,
+    recorded_at: Duration,
+    /// The lease's sequence number within the session.
+    sequence: u64,
+    /// The expiry to restore if the lease is not granted.
+    previous_expiry: Duration,
 }
 
 impl Grants {
-    /// `silence`: how long leases that rely on an earlier process of this node may still be active.
+    /// Creates the state of a process that does not lead yet. `silence` is how long the leases that rely on an earlier
+    /// process of this node may still be active.
     pub fn new(lengths: Lengths, silence: Duration, now: Duration) -> Self {
         let quiet_until = if silence.is_zero() { Duration::ZERO } else { now + silence };
-        Self { lengths, quiet_until, pauses: 0, leading: None }
+        Self { lengths, quiet_until, pending_transfers: 0, leading: None }
     }
 
-    /// Starts granting once this node has applied an entry of its own term. `open`: the open sessions at index
-    /// `applied`. Their liveness timers restart.
+    /// Starts granting once this node has applied an entry of its own term. `open` lists the sessions that are open
+    /// at index `applied`. Their liveness timers restart.
     pub fn lead(&mut self, leader: Leader, applied: u64, open: impl IntoIterator<Item = SessionId>, now: Duration) {
         self.step_down();
         let sessions = open
             .into_iter()
             .map(|session| (session, Session { is_heard_assumed: true, ..Session::new(applied, now) }))
             .collect();
-        self.leading = Some(Leading { leader, newest: applied, looked: now, sessions });
+        self.leading = Some(Leading { leader, highest_index: applied, last_silence_check: now, sessions });
     }
 
     /// Backdates the liveness timer of `node` to `last`, unless it has sent a heartbeat to this leader.
@@ -88,10 +91,13 @@ impl Grants {
         let sessions = self.leading.iter_mut().flat_map(|leading| &mut leading.sessions);
         sessions
             .filter(|(id, session)| id.node == node && session.is_heard_assumed)
-            .for_each(|(_, session)| session.heard = session.heard.min(last));
+            .for_each(|(_, session)| session.last_heard = session.last_heard.min(last));
     }
 
-    /// This node leads no more. Its leases run on: a new leader is not elected before they end, unless it is this node again.
+    /// Stops granting, because this node no longer leads.
+    ///
+    /// The leases that it granted stay active. No other node is elected before they end, but this node may be, so it
+    /// remembers when the last one expires.
     pub fn step_down(&mut self) {
         self.quiet_until = self.all_ended();
         self.leading = None;
@@ -102,15 +108,15 @@ impl Grants {
         self.leading.as_ref().map(|leading| leading.leader)
     }
 
-    /// `meta` has a new session.
+    /// Starts tracking a session that was opened in `meta`.
     pub fn opened(&mut self, session: SessionId, now: Duration) {
         if let Some(leading) = &mut self.leading {
-            let newest = leading.newest;
-            leading.sessions.entry(session).or_insert_with(|| Session::new(newest, now));
+            let highest_index = leading.highest_index;
+            leading.sessions.entry(session).or_insert_with(|| Session::new(highest_index, now));
         }
     }
 
-    /// `session` is closed or expired in `meta`. Its lease runs on.
+    /// Records that `session` was closed or has expired in `meta`. Its lease stays active until it expires.
     pub fn closed(&mut self, session: SessionId) {
         if let Some(session) = self.leading.as_mut().and_then(|leading| leading.sessions.get_mut(&session)) {
             session.open = false;
@@ -120,61 +126,71 @@ impl Grants {
     /// Whether the lease of `session` is too recent to need renewal. Its request then only reports its applied index.
     pub fn is_young(&self, session: SessionId, now: Duration) -> bool {
         let session = self.leading.as_ref().and_then(|leading| leading.sessions.get(&session));
-        session.is_some_and(|session| now < session.granted + YOUNG)
+        session.is_some_and(|session| now < session.last_granted + YOUNG)
     }
 
     /// Handles a renewal request. If the node is eligible, records the lease; call [`Grants::answer`] next.
     ///
     /// # Errors
-    /// The answer, if there is nothing to grant.
+    /// Returns the answer for the node if there is nothing to grant.
     pub fn record(&mut self, renew: &Renew, quorum: Option<Quorum>, now: Duration) -> Result<Recorded, Renewed> {
         let quiet = now < self.quiet_until;
         let Some(leading) = &mut self.leading else { return Err(Renewed::NotLeading) };
         let Some(session) = leading.sessions.get_mut(&renew.session) else { return Err(Renewed::Ended) };
-        if renew.applied > session.applied || renew.applied >= leading.newest {
-            session.progressed = now;
+        if renew.applied > session.applied || renew.applied >= leading.highest_index {
+            session.last_progress = now;
         }
         // The applied index of a closed session also unblocks writes.
         session.applied = session.applied.max(renew.applied);
-        leading.newest = leading.newest.max(renew.applied);
+        leading.highest_index = leading.highest_index.max(renew.applied);
         if !session.open {
             return Err(Renewed::Ended);
         }
         session.restart_timer(now);
 
-        let keeps_up = session.keeps_up(leading.newest, self.lengths.apply_timeout(), now);
+        let keeps_up = session.keeps_up(leading.highest_index, self.lengths.apply_timeout(), now);
         let length = quorum.map_or(Duration::ZERO, |Quorum { sent_at, refusal }| {
             let lengths = Lengths { refusal: refusal.min(self.lengths.refusal) };
             lengths.lease().saturating_sub(now.saturating_sub(sent_at))
         });
-        if quiet || self.pauses > 0 || !keeps_up || length.is_zero() {
+        if quiet || self.pending_transfers > 0 || !keeps_up || length.is_zero() {
             return Err(Renewed::Heard);
         }
-        // The node counts from before `now`, on its own clock.
-        let before = session.until;
-        session.until = before.max(now + Lengths::on_any_clock(length));
-        session.recorded += 1;
-        let number = session.recorded;
-        Ok(Recorded { session: renew.session, leader: leading.leader, length, at: now, number, before })
+        // The node counts the lease from when it sent the request, which was before `now`, but its clock may be slower.
+        let previous_expiry = session.lease_expiry;
+        session.lease_expiry = previous_expiry.max(now + Lengths::on_any_clock(length));
+        session.leases_recorded += 1;
+        let sequence = session.leases_recorded;
+        Ok(Recorded {
+            session: renew.session,
+            leader: leading.leader,
+            length,
+            recorded_at: now,
+            sequence,
+            previous_expiry,
+        })
     }
 
-    /// What the node is told. `must_apply`: Raft's read index, asked for after the lease was recorded; `None` if there is none:
-    /// then nothing is granted, and writes wait for what was granted before only.
+    /// Grants or withdraws a recorded lease, and returns the answer for the node.
+    ///
+    /// `must_apply` is Raft's read index, which the caller must request after the lease was recorded. If it is `None`,
+    /// nothing is granted, and writes stop waiting for this lease.
     pub fn answer(&mut self, recorded: Recorded, must_apply: Option<u64>) -> Renewed {
         let leading = self.leading.as_mut().filter(|leading| leading.leader == recorded.leader);
         let Some(leading) = leading else { return Renewed::NotLeading };
-        // A closed session is forgotten when its lease has ended, this one too.
+        // A closed session is forgotten once all its leases have ended, including the one that is being answered.
         let Some(session) = leading.sessions.get_mut(&recorded.session) else { return Renewed::Ended };
         let Some(must_apply) = must_apply else {
-            // Unless another was recorded since: that one's end is later, and it may be granted.
-            if session.recorded == recorded.number {
-                session.until = recorded.before;
+            // The previous expiry is restored only if no lease was recorded since. A later lease may still be granted,
+            // so writes must keep waiting for it.
+            if session.leases_recorded == recorded.sequence {
+                session.lease_expiry = recorded.previous_expiry;
             }
             return Renewed::Heard;
         };
-        session.goal = (must_apply, recorded.at);
-        session.granted = recorded.at;
-        leading.newest = leading.newest.max(must_apply);
+        session.apply_goal = (must_apply, recorded.recorded_at);
+        session.last_granted = recorded.recorded_at;
+        leading.highest_index = leading.highest_index.max(must_apply);
         Renewed::Granted(ReadLease {
             leader: recorded.leader,
             length_us: u64::try_from(recorded.length.as_micros()).unwrap_or(u64::MAX),
@@ -182,13 +198,14 @@ impl Grants {
         })
     }
 
-    /// May a write be answered that is applied here at `index`?
+    /// Checks whether a write that this node has applied at `index` may be acknowledged.
     ///
     /// # Errors
-    /// When to ask again at the latest: leases run on nodes that have not applied it.
+    /// Fails while a node that has not applied the write may hold a lease. The error is the time at which the last
+    /// such lease expires, and the caller should check again by then.
     pub fn settled(&self, index: u64, now: Duration) -> Result<(), Duration> {
         let behind = self.sessions().filter(|session| session.applied < index);
-        let until = behind.map(|session| session.until).fold(self.quiet_until, Duration::max);
+        let until = behind.map(|session| session.lease_expiry).fold(self.quiet_until, Duration::max);
         if until <= now { Ok(()) } else { Err(until) }
     }
 
@@ -197,55 +214,61 @@ impl Grants {
         if now < self.quiet_until {
             return 0;
         }
-        let leased = self.sessions().filter(|session| session.until > now);
+        let leased = self.sessions().filter(|session| session.lease_expiry > now);
         leased.map(|session| session.applied).min().unwrap_or(u64::MAX)
     }
 
-    /// May this node help to elect another? Not while leases run that it granted itself, or may have forgotten.
+    /// Whether this node may vote for another. It may not while a lease that it granted, or may have forgotten, is
+    /// active.
     pub fn may_vote(&self, now: Duration) -> bool {
         self.all_ended() <= now
     }
 
     /// Suspends grants and returns the expiry time of the last lease. Session heartbeats are still recorded.
     pub fn stop_granting(&mut self) -> Duration {
-        self.pauses += 1;
+        self.pending_transfers += 1;
         self.all_ended()
     }
 
-    /// Takes one [`Grants::stop_granting`] back: openraft has begun to hand leadership over, or will not be told to. Once it
-    /// has begun, it gives no read index for the rest of that leadership, so nothing is granted in it.
+    /// Undoes one call of [`Grants::stop_granting`].
+    ///
+    /// Call it once openraft has begun the leadership transfer, or if the transfer will not be triggered. Resuming is
+    /// safe after a transfer has begun, because openraft gives no read index for the rest of that leadership, and no
+    /// lease is granted without one.
     pub fn resume(&mut self) {
-        self.pauses = self.pauses.saturating_sub(1);
+        self.pending_transfers = self.pending_transfers.saturating_sub(1);
     }
 
     /// Open sessions without a heartbeat for `limit`, reported until they are closed. Call at least three times per
     /// `limit`: a long gap is treated as a stall of this process, which may have missed heartbeats.
     pub fn silent(&mut self, limit: Duration, now: Duration) -> Vec<SessionId> {
         let Some(leading) = &mut self.leading else { return Vec::new() };
-        leading.sessions.retain(|_, session| session.open || session.until > now);
-        let stood_still = now.saturating_sub(leading.looked) > limit / 2;
-        leading.looked = now;
+        leading.sessions.retain(|_, session| session.open || session.lease_expiry > now);
+        let stood_still = now.saturating_sub(leading.last_silence_check) > limit / 2;
+        leading.last_silence_check = now;
         if stood_still {
             for session in leading.sessions.values_mut() {
                 session.restart_timer(now);
-                session.progressed = now;
+                session.last_progress = now;
             }
         }
-        let silent = |session: &Session| session.open && now.saturating_sub(session.heard) >= limit;
+        let silent = |session: &Session| session.open && now.saturating_sub(session.last_heard) >= limit;
         leading.sessions.iter().filter(|(_, session)| silent(session)).map(|(id, _)| *id).collect()
     }
 
     /// Open sessions whose heartbeats have shown no progress for `limit`. Call after [`Grants::silent`].
     pub fn stalled(&self, limit: Duration) -> Vec<SessionId> {
         let sessions = self.leading.iter().flat_map(|leading| &leading.sessions);
-        let stalled = sessions.filter(|(_, session)| session.open && session.heard >= session.progressed + limit);
+        let stalled =
+            sessions.filter(|(_, session)| session.open && session.last_heard >= session.last_progress + limit);
         stalled.map(|(id, _)| *id).collect()
     }
 
-    /// `node` is receiving entries or a snapshot, which it can apply only when they are complete.
+    /// Records that `node` is receiving entries or a snapshot. That counts as progress, because the node can apply them
+    /// only when they are complete.
     pub fn catches_up(&mut self, node: NodeId, now: Duration) {
         let sessions = self.leading.iter_mut().flat_map(|leading| &mut leading.sessions);
-        sessions.filter(|(id, _)| id.node == node).for_each(|(_, session)| session.progressed = now);
+        sessions.filter(|(id, _)| id.node == node).for_each(|(_, session)| session.last_progress = now);
     }
 
     /// The open sessions that this leader knows.
@@ -254,9 +277,9 @@ impl Grants {
         sessions.filter(|(_, session)| session.open).map(|(id, _)| *id)
     }
 
-    /// When all leases have ended that this process granted or may have forgotten.
+    /// The time by which every lease that this process granted, or may have forgotten, has ended.
     fn all_ended(&self) -> Duration {
-        self.sessions().map(|session| session.until).fold(self.quiet_until, Duration::max)
+        self.sessions().map(|session| session.lease_expiry).fold(self.quiet_until, Duration::max)
     }
 
     fn sessions(&self) -> impl Iterator<Item = &Session> {
@@ -265,34 +288,33 @@ impl Grants {
 }
 
 impl Session {
-    fn new(newest: u64, now: Duration) -> Self {
-        let (until, granted) = (Duration::ZERO, Duration::ZERO);
+    fn new(highest_index: u64, now: Duration) -> Self {
         Self {
             open: true,
-            heard: now,
+            last_heard: now,
             is_heard_assumed: false,
             applied: 0,
-            progressed: now,
-            goal: (newest, now),
-            until,
-            recorded: 0,
-            granted,
+            last_progress: now,
+            apply_goal: (highest_index, now),
+            lease_expiry: Duration::ZERO,
+            leases_recorded: 0,
+            last_granted: Duration::ZERO,
         }
     }
 
     fn restart_timer(&mut self, now: Duration) {
-        (self.heard, self.is_heard_assumed) = (now, false);
+        (self.last_heard, self.is_heard_assumed) = (now, false);
     }
 
     /// Whether the node applies entries fast enough for writes to wait for it: it must reach the index of its last
     /// lease in time. A node without a lease gets a new goal each time it reaches the old one.
-    fn keeps_up(&mut self, newest: u64, apply_timeout: Duration, now: Duration) -> bool {
-        let (index, since) = self.goal;
+    fn keeps_up(&mut self, highest_index: u64, apply_timeout: Duration, now: Duration) -> bool {
+        let (index, since) = self.apply_goal;
         if self.applied < index {
             return false;
         }
-        self.goal = (newest, now);
-        self.applied >= newest || now.saturating_sub(since) <= apply_timeout
+        self.apply_goal = (highest_index, now);
+        self.applied >= highest_index || now.saturating_sub(since) <= apply_timeout
     }
 }
 
@@ -308,16 +330,16 @@ impl Grants {
     }
 
     pub(super) fn forget_lease(&mut self, session: SessionId) {
-        self.session_mut(session).into_iter().for_each(|session| session.until = Duration::ZERO);
+        self.session_mut(session).into_iter().for_each(|session| session.lease_expiry = Duration::ZERO);
     }
 
     pub(super) fn think_it_keeps_up(&mut self, session: SessionId, now: Duration) {
-        self.session_mut(session).into_iter().for_each(|session| session.goal = (0, now));
+        self.session_mut(session).into_iter().for_each(|session| session.apply_goal = (0, now));
     }
 
     pub(super) fn trust_its_clock(&mut self, session: SessionId, now: Duration) {
-        let left = |session: &Session| session.until.saturating_sub(now) * 10 / 11;
-        self.session_mut(session).into_iter().for_each(|session| session.until = now + left(session));
+        let left = |session: &Session| session.lease_expiry.saturating_sub(now) * 10 / 11;
+        self.session_mut(session).into_iter().for_each(|session| session.lease_expiry = now + left(session));
     }
 }
 

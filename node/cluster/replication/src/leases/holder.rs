@@ -12,8 +12,8 @@ use raft_store::mistakes::{Mistake, makes};
 /// The read lease of this node. Every invocation checks it, so the check is lock-free.
 #[derive(Debug, Default)]
 pub struct Holder {
-    /// Nanoseconds; `u64::MAX`: for ever.
-    until: AtomicU64,
+    /// When the lease expires, in nanoseconds since boot. The value is `u64::MAX` if the lease is permanent.
+    expiry_ns: AtomicU64,
     must_apply: AtomicU64,
     last: Mutex<Last>,
 }
@@ -23,12 +23,12 @@ struct Last {
     /// The leader that granted the lease, and when it was requested.
     leader: Leader,
     sent_at: Duration,
-    /// Others are members, or about to be.
+    /// Whether other nodes are members of the cluster, or are about to be.
     has_peers: bool,
 }
 
 impl Holder {
-    /// Without a lease.
+    /// Creates a holder that has no lease.
     pub fn new() -> Self {
         Self::default()
     }
@@ -37,13 +37,13 @@ impl Holder {
     ///
     /// `now` must be read after the request arrived. The lease may safely expire while the request is still reading.
     pub fn valid(&self, now: Duration, applied: u64) -> bool {
-        // Load `until` first: a reader that sees a later expiry then also sees the matching `must_apply`.
-        let ends = self.until.load(Ordering::Acquire);
+        // Load `expiry_ns` first: a reader that sees a later expiry then also sees the matching `must_apply`.
+        let ends = self.expiry_ns.load(Ordering::Acquire);
         (nanos(now) < ends || ends > 0 && makes(Mistake::ReadsAfterLease))
             && applied >= self.must_apply.load(Ordering::Relaxed)
     }
 
-    /// Takes what was granted to the request sent at `sent_at`, a time read *before* it was sent.
+    /// Stores the lease that was granted to a request. `sent_at` must have been read *before* the request was sent.
     ///
     /// Grants from an older leader or for an older request are ignored.
     pub fn renewed(&self, sent_at: Duration, lease: &ReadLease) {
@@ -54,7 +54,7 @@ impl Holder {
         (last.leader, last.sent_at) = (lease.leader, sent_at);
         let until = nanos(sent_at + Duration::from_micros(lease.length_us));
         self.must_apply.fetch_max(lease.must_apply, Ordering::Relaxed);
-        self.until.fetch_max(until, Ordering::Release);
+        self.expiry_ns.fetch_max(until, Ordering::Release);
     }
 
     /// Makes the lease permanent in a single-node cluster. Call once the node leads and has applied an entry of its own
@@ -62,7 +62,7 @@ impl Holder {
     pub fn keep_for_ever(&self) -> bool {
         let last = self.last.lock();
         if !last.has_peers {
-            self.until.store(u64::MAX, Ordering::Release);
+            self.expiry_ns.store(u64::MAX, Ordering::Release);
         }
         !last.has_peers
     }
@@ -71,23 +71,23 @@ impl Holder {
     pub fn expect_peers(&self) {
         let mut last = self.last.lock();
         last.has_peers = true;
-        self.until.store(0, Ordering::Release);
+        self.expiry_ns.store(0, Ordering::Release);
     }
 
-    /// The session has ended: there is no lease until the next is granted.
+    /// Drops the lease, because the session has ended. The node has no lease until the next one is granted.
     pub fn give_up(&self) {
         let _last = self.last.lock();
-        self.until.store(0, Ordering::Release);
+        self.expiry_ns.store(0, Ordering::Release);
     }
 
     /// When the lease ends; in the past if there is none.
     #[cfg(test)]
     pub fn until(&self) -> Duration {
-        Duration::from_nanos(self.until.load(Ordering::Relaxed))
+        Duration::from_nanos(self.expiry_ns.load(Ordering::Relaxed))
     }
 }
 
-/// A machine that runs for 584 years restarts before this overflows.
+/// Converts `time` to nanoseconds. The result would overflow only after 584 years of uptime.
 fn nanos(time: Duration) -> u64 {
     time.as_secs() * 1_000_000_000 + u64::from(time.subsec_nanos())
 }

@@ -9,20 +9,21 @@ use std::{collections::BTreeMap, time::Duration};
 #[derive(Debug)]
 pub struct Promises {
     /// The leader's own `election_max`.
-    own: Duration,
-    /// Each shorter value that a follower has stated, and when it last did. Grows only with the configurations in use.
-    shorter: BTreeMap<Duration, Duration>,
+    own_refusal: Duration,
+    /// Each shorter value that a follower has stated, and when it last did. The map grows only with the number of
+    /// distinct configurations.
+    shorter_refusals: BTreeMap<Duration, Duration>,
 }
 
 impl Promises {
-    pub fn new(own: Duration) -> Self {
-        Self { own, shorter: BTreeMap::new() }
+    pub fn new(own_refusal: Duration) -> Self {
+        Self { own_refusal, shorter_refusals: BTreeMap::new() }
     }
 
     /// Records the promise of an acknowledgement that arrived at `now`, before Raft counts it.
     pub fn record(&mut self, refusal: Duration, now: Duration) {
-        if refusal < self.own {
-            let last = self.shorter.entry(refusal).or_default();
+        if refusal < self.own_refusal {
+            let last = self.shorter_refusals.entry(refusal).or_default();
             *last = now.max(*last);
         }
     }
@@ -30,8 +31,11 @@ impl Promises {
     /// The shortest promise among the acknowledgements that were still usable at `at`, or have arrived since. Call it
     /// after reading Raft's quorum, so that it covers every acknowledgement in that quorum.
     pub fn refusal(&self, at: Duration) -> Duration {
-        let is_recent = |last: Duration| last.saturating_add(self.own) >= at;
-        self.shorter.iter().find(|(_, last)| is_recent(**last)).map_or(self.own, |(refusal, _)| *refusal)
+        let is_recent = |last: Duration| last.saturating_add(self.own_refusal) >= at;
+        self.shorter_refusals
+            .iter()
+            .find(|(_, last)| is_recent(**last))
+            .map_or(self.own_refusal, |(refusal, _)| *refusal)
     }
 }
 

@@ -12,26 +12,27 @@ const NOISE: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct RaftClock {
     /// Offset of the boot clock from the monotonic clock.
-    ahead: Duration,
+    boot_offset: Duration,
     /// The instant at which the last suspend was detected.
     awake_since: Duration,
 }
 
 impl RaftClock {
-    /// `boot` is read before `instant`, here and below.
+    /// Starts from a reading of both clocks. The caller must read `boot` before `instant`, as for [`Self::boot_time`].
     pub fn new(boot: Duration, instant: Duration) -> Self {
-        Self { ahead: boot.saturating_sub(instant), awake_since: Duration::ZERO }
+        Self { boot_offset: boot.saturating_sub(instant), awake_since: Duration::ZERO }
     }
 
-    /// The boot time of `past`, an instant; `None` if the machine may have slept since. `boot` and `instant` are now.
+    /// Converts the instant `past` to boot time, or returns `None` if the machine may have been suspended since.
+    /// `boot` and `instant` are the current readings of the two clocks.
     pub fn boot_time(&mut self, past: Duration, boot: Duration, instant: Duration) -> Option<Duration> {
-        let ahead = boot.saturating_sub(instant);
-        if ahead > self.ahead + NOISE {
-            self.ahead = ahead;
+        let boot_offset = boot.saturating_sub(instant);
+        if boot_offset > self.boot_offset + NOISE {
+            self.boot_offset = boot_offset;
             self.awake_since = instant;
         }
-        // Strictly later: the machine may have been suspended again at that instant. A pause between the two clock
-        // readings only makes `past` look older, which is safe.
+        // `past` must be strictly later than `awake_since`, because the machine may have been suspended again at that
+        // instant. A pause between the two clock readings only makes `past` look older, which is safe.
         (past > self.awake_since).then(|| boot.saturating_sub(instant.saturating_sub(past)))
     }
 }

@@ -1,4 +1,4 @@
-//! [`Grants`] shared between tasks: adds a lock and async waiting.
+//! Shares [`Grants`] between tasks, by adding a lock and async waiting.
 
 use std::time::Duration;
 
@@ -34,16 +34,19 @@ impl Leases {
         let done = job(&mut grants);
         if self.settled.receiver_count() > 0 {
             let index = grants.settled_index(boot_now());
-            // Under the lock, so that an older index never follows a newer.
+            // The index is published under the lock, so that an older value never overwrites a newer one.
             self.settled.send_if_modified(|settled| std::mem::replace(settled, index) != index);
         }
         done
     }
 
-    /// Answers a node. `quorum`: see [`Grants::record`]. `read_index` asks Raft for the index that a read has to wait for, and
-    /// gives `None` if it does not answer; it is called once for all who wait.
+    /// Answers a node's renewal request.
     ///
-    /// Cancel safe: the node gets no lease, writes may wait for the one it would have had.
+    /// No lease is granted without a `quorum`. `read_index` asks Raft for the index that a read has to wait for, and
+    /// returns `None` if Raft does not answer. One call of it serves all the requests that are waiting when it begins.
+    ///
+    /// This method is cancel safe. If it is cancelled, the node gets no lease, but writes may still wait for the lease
+    /// that it would have had.
     pub async fn renew<R>(&self, renew: &Renew, quorum: Option<Quorum>, read_index: impl FnOnce() -> R) -> Renewed
     where
         R: Future<Output = Option<u64>>,
@@ -51,7 +54,7 @@ impl Leases {
         let record = || {
             self.with(|grants| {
                 let now = boot_now();
-                // Nothing is granted without a quorum.
+                // A young lease needs no renewal. Without a quorum, `record` notes the progress and grants nothing.
                 let quorum = quorum.filter(|_| !grants.is_young(renew.session, now));
                 grants.record(renew, quorum, now)
             })
@@ -74,15 +77,15 @@ impl Leases {
         let mut settled = self.settled.subscribe();
         while let Err(until) = self.with(|grants| grants.settled(index, boot_now())) {
             tokio::select! {
-                // The sender is ours.
+                // `self` owns the sender, so the wait cannot fail.
                 _ = settled.wait_for(|settled| *settled >= index) => {}
                 () = sleep(until.saturating_sub(boot_now())) => {}
             }
         }
     }
 
-    /// Grants no more leases and returns when all have ended. Then leadership may be handed over; leases are granted again when
-    /// what this returns is dropped.
+    /// Stops granting leases and waits until all have ended, after which leadership may be transferred. Granting
+    /// resumes when the returned guard is dropped.
     pub async fn end_all(&self) -> Ended<'_> {
         let until = self.with(Grants::stop_granting);
         let ended = Ended(self);
@@ -93,7 +96,7 @@ impl Leases {
     }
 }
 
-/// Guard during which no lease is active.
+/// A guard that keeps granting suspended. No lease is active while it exists.
 #[must_use = "leases are granted again when it is dropped"]
 pub struct Ended<'a>(&'a Leases);
 

@@ -29,7 +29,8 @@ const FULL_BACKLOG_INTERVAL: Duration = Duration::from_millis(25);
 /// One op wakes the calls of at most this many namespaces.
 const MAX_NAMESPACES: usize = 256;
 
-/// A due call waits while its namespace has this many unfinished activations.
+/// Looks up the backlog limit of a namespace. A due call waits while its namespace has that many unfinished
+/// activations.
 #[doc(hidden)]
 pub type BacklogLimit = Arc<dyn Fn(EntityName) -> BoxFuture<'static, u32> + Send + Sync>;
 

@@ -17,12 +17,12 @@ use crate::raft::Groups;
 
 const LOG_TARGET: &str = "node::cluster::keeper";
 
-/// Ids in one message to their owner.
+/// The maximum number of ids in one message to their owner.
 const NOTIFY_BATCH: usize = 4096;
-/// Timeout for notifying an owner. Short, because waiting for a lost owner delays handling its session's expiry.
+/// Timeout for notifying an owner. It is short, because waiting for a lost owner delays handling its session's expiry.
 pub(super) const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Ids with their attempts.
+/// The ids of each owner's activations, with their attempt numbers.
 pub(super) type WorkByOwner = HashMap<SessionId, Vec<(ActivationId, u32)>>;
 
 /// Work that is assigned to this process and waits to be scheduled.
@@ -57,9 +57,9 @@ pub(super) struct OwnerNotifier {
 /// The owners that have not taken their work.
 #[derive(Default)]
 pub(super) struct Undelivered {
-    /// The work of those that did not answer.
+    /// The work of the owners that did not answer.
     pub unconfirmed: WorkByOwner,
-    /// Whether one has answered that it is still opening its session.
+    /// Whether any owner has answered that it is still opening its session.
     pub is_opening: bool,
 }
 
@@ -70,7 +70,7 @@ impl OwnerNotifier {
         for ((owner, work), answer) in owned.into_iter().zip(answers) {
             match answer {
                 Ok(is_taken) => undelivered.is_opening |= !is_taken,
-                // A process that is starting answers like this.
+                // A process that is starting does not serve this call yet.
                 Err(PeerError::Unserved(_)) => undelivered.is_opening = true,
                 Err(error) => {
                     let shard = self.shard;
@@ -102,7 +102,7 @@ impl OwnerNotifier {
 /// Queues assigned work. Returns false if it is for a session that this process has not adopted yet.
 pub(super) fn take(groups: &Groups, inbox: &Inbox, assigned: &Assigned) -> bool {
     let (shard, here) = (assigned.shard, groups.session().map_or(0, |session| session.incarnation));
-    // The work of an earlier session is fenced, or will be.
+    // Work for an earlier session is confirmed but not queued, because the fence of that session takes it back.
     if here == assigned.incarnation {
         let waiting = assigned.work.iter().map(|(id, attempt)| Waiting { id: *id, shard, attempt: *attempt });
         inbox.put(waiting.collect());

@@ -22,7 +22,7 @@ const LOG_TARGET: &str = "node::cluster::session";
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The time in which peers learn of a change in this node's health.
 const REPORT_DELAY: Duration = Duration::from_millis(1500);
-/// Failed attempts between "waiting for a leader" warnings.
+/// The number of failed attempts between two "waiting for a leader" warnings.
 const WARN_EVERY: u32 = 5;
 /// How long startup waits for shards once `meta` has a leader. One shard without a quorum must not keep the node from
 /// serving the others.
@@ -62,7 +62,9 @@ pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, Session
     if is_current {
         return open_with(groups, command).await;
     }
-    // The reply may name an open session of an earlier process that this replica has not heard of, so replace that too.
+    // This replica may be behind, so `previous` may not be the node's newest session. If an earlier process left a
+    // newer one open, the first command returns that session instead of opening one. The second command replaces
+    // whichever session the first returned, so this process never adopts the session of its predecessor.
     let expired = propose(groups, command).await?;
     open_with(groups, MetaCommand::ReopenSession { expired, node_name: name() }).await
 }
@@ -73,7 +75,7 @@ async fn open_with(groups: &Groups, command: MetaCommand) -> Result<SessionId, S
     Ok(session)
 }
 
-/// Proposes a command that opens a session, until there is a leader.
+/// Proposes a command that opens a session, and retries until there is a leader.
 async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, SessionError> {
     let mut asked = 0;
     let reply = loop {
@@ -106,13 +108,14 @@ async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, Ses
     }
 }
 
-/// The successor of an [`expired`] session: a newer one that a duplicate request has opened, or else a new one.
+/// Adopts the successor of an [`expired`] session: a newer one that a duplicate request has opened, or else a new one.
 ///
 /// # Errors
-/// As [`open`].
+/// The errors are those of [`open`].
 #[boxed]
 pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, SessionError> {
-    // The new session would expire too, until the leader has probed this node again.
+    // The leader expires the sessions of a node whose disk hangs. A new session would therefore expire too, until the
+    // disk works again and the leader has had time to learn of that.
     let hangs = || groups.health().disk(groups.node()) == DiskState::Hanging;
     let mut has_hung = hangs();
     while has_hung {
@@ -125,6 +128,7 @@ pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, Session
         return Ok(newest.session);
     }
     // The network that cost this node its session is likely to delay a request until after its retry has succeeded.
+    // `ReopenSession` makes such a duplicate harmless, so it is used whenever the feature level allows it.
     let reopen = mine.map(|expired| MetaCommand::ReopenSession { expired, node_name: node_name.to_owned() });
     match reopen.filter(|reopen| reopen.required_level() <= groups.feature_level()) {
         Some(reopen) => open_with(groups, reopen).await,
@@ -138,9 +142,10 @@ fn newest(groups: &Groups) -> Option<NewestSession> {
     all.into_iter().find(|newest| newest.session.node == groups.node())
 }
 
-/// Fences the sessions before `session` in every shard, as the shard leaders also do. Must complete before the process
-/// is ready. Returns how many activations were running when the previous process died; each now has a record. A shard
-/// that stays leaderless is left to its next leader.
+/// Fences the sessions before `session` in every shard, as the shard leaders also do.
+///
+/// This call must complete before the process is ready. A shard that stays leaderless is left to its next leader.
+/// Returns how many running activations these fences recorded as lost.
 ///
 /// # Errors
 /// [`SessionError`] for permanent failures only.

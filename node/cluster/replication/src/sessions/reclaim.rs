@@ -1,4 +1,5 @@
-//! Takes unstarted work from an owner that keeps its session but may not get a start committed, if a healthy node can have it.
+//! Takes unstarted work from an owner that keeps its session but may be unable to commit a start. The work moves only
+//! if a healthy node can take it.
 //!
 //! The leader releases the work in the owner's name. That increments the attempt, so the shard denies a start that the
 //! owner still sends, and it changes nothing if the start came first. Started work stays where it is.
@@ -17,11 +18,12 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::keeper";
 
-/// A node that loses packets still accepts work from its own clients.
+/// The interval between passes while a node loses packets. One pass is not enough, because such a node still accepts
+/// new work from its own clients.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The most work that is read at once.
 const BATCH: usize = 4096;
-/// This many releases fill entries, and are still answered in time.
+/// The number of concurrent releases. It is high enough to fill log entries, and low enough to avoid timeouts.
 const CONCURRENT_RELEASES: usize = 1024;
 
 /// Takes work from the nodes that lose packets. Runs on the leader of `shard`, and never returns.
@@ -38,7 +40,7 @@ pub(super) async fn run(groups: &Groups, shard: ShardId, takers: &WorkTakers) {
     }
 }
 
-/// Returns whether a batch was full.
+/// Releases one batch of work from each node that loses packets. Returns whether a batch was full, so more may remain.
 async fn take_from_lossy_nodes(groups: &Groups, shard: ShardId, takers: &WorkTakers) -> Result<bool, PassError> {
     let (sessions, health) = (groups.store().meta().sessions()?, groups.health());
     let open = sessions.iter().filter(|newest| newest.open).map(|newest| newest.session);
@@ -56,7 +58,7 @@ async fn take_from_lossy_nodes(groups: &Groups, shard: ShardId, takers: &WorkTak
     Ok(has_more)
 }
 
-/// Leaves `work` without an owner, unless it has started. `cause` says for the log what is wrong with the owner.
+/// Leaves `work` without an owner, unless it has started. `cause` describes the owner's fault in the log.
 pub(super) async fn release(
     groups: &Groups,
     shard: ShardId,

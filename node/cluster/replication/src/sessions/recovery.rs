@@ -45,7 +45,7 @@ use crate::raft::{
 
 const LOG_TARGET: &str = "node::cluster::keeper";
 
-/// How many pieces of work are assigned at once: enough to fill entries, few enough to be answered in time.
+/// The number of concurrent assignments. It is high enough to fill log entries, and low enough to avoid timeouts.
 const ASSIGNING: usize = 1024;
 /// A larger batch is read on the blocking pool even if it is cached.
 const MAX_CACHED_READS: usize = 64;
@@ -56,12 +56,12 @@ const HINT_INTERVAL: Duration = Duration::from_secs(5);
 type WaitingWork = (ActivationId, Option<SessionId>, u32);
 
 /// Runs recovery for the shards that this node leads, until the groups stop. Work assigned to this process goes to
-/// `inbox`. `takes_work`: whether a node may be assigned work now.
+/// `inbox`. `takes_work` says whether a node should be assigned work now.
 pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
     run_with(groups, inbox, takes_work, Arc::new(|_| Box::pin(std::future::ready(u32::MAX)))).await;
 }
 
-/// Like [`run`]. Delayed calls wait while their namespace has `backlog_limit` unfinished activations.
+/// Works like [`run`], but delayed calls wait while their namespace has `backlog_limit` unfinished activations.
 #[doc(hidden)]
 pub async fn run_with(
     groups: Groups,
@@ -118,7 +118,8 @@ struct ShardRecovery {
 impl Controller for ShardRecovery {
     type Key = RecoveryKey;
 
-    /// Includes work that has an owner, because the previous leader may have died between assigning and notifying.
+    /// Lists all waiting work, even if it has an owner, because the previous leader may have died between assigning
+    /// the work and notifying the owner.
     async fn full_pass(&self) -> Result<Vec<RecoveryKey>, PassError> {
         self.catch_up().await?;
         let reader = self.groups.store().shard(self.shard);
@@ -191,7 +192,10 @@ impl ShardRecovery {
         Ok(())
     }
 
-    /// Reads ordered work from the cache, because a thread handoff would delay each activation of its key.
+    /// Reads the owner and attempt of each of `ids` that is waiting to start.
+    ///
+    /// A small batch is read on this thread if all of it is cached. That matters for ordered work, where a handoff to
+    /// the blocking pool would delay each activation of a key in turn.
     async fn read(&self, ids: Vec<ActivationId>) -> Result<Vec<WaitingWork>, StoreError> {
         let reader = self.groups.store().shard(self.shard);
         let cached =
@@ -204,7 +208,8 @@ impl ShardRecovery {
         background::blocking(move || reader.waiting(&ids)).await
     }
 
-    /// Takes work from the owners that have failed to confirm twice. Returns whether none keeps any.
+    /// Takes work from the owners that have recently failed twice to confirm it, if a healthy session can have it.
+    /// Returns whether all of `unconfirmed` was released.
     async fn reclaim(&self, unconfirmed: WorkByOwner) -> Result<bool, PassError> {
         let mut is_complete = true;
         for (owner, work) in unconfirmed {
@@ -217,8 +222,10 @@ impl ShardRecovery {
         Ok(is_complete)
     }
 
-    /// Groups `waiting` by owner, and assigns the work that has none. The flag is false if the shard refused an assignment:
-    /// an earlier leader may have made another, and may die before it notifies the owner.
+    /// Groups `waiting` by owner, and assigns the work that has none.
+    ///
+    /// The flag is false if the shard refused an assignment, and the pass must then be repeated. An earlier leader may
+    /// have assigned the work to another session, and may die before it notifies that owner.
     async fn give_owners(&self, waiting: Vec<WaitingWork>) -> Result<(WorkByOwner, bool), PassError> {
         let has_unowned = waiting.iter().any(|(_, owner, _)| owner.is_none());
         let takers = &if has_unowned { self.takers.best()? } else { Vec::new() };

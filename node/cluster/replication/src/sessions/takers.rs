@@ -17,12 +17,12 @@ const HOLD_DOWN: Duration = Duration::from_secs(10);
 
 pub(super) type TakesWork = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
-/// What speaks for a session as an owner, most important first.
+/// How suitable a session is as an owner. The fields are compared in order, so the most important is first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct OwnerRank {
     is_linked: bool,
     takes_work: bool,
-    /// Its node loses no packets, and it confirms its assignments.
+    /// Whether the session confirms its assignments and its node loses no packets.
     is_reliable: bool,
 }
 
@@ -40,7 +40,8 @@ impl WorkTakers {
         Self { groups, takes_work, unconfirmed: Mutex::default() }
     }
 
-    /// The sessions of the best rank, because a busy owner is better than none.
+    /// Returns the sessions that share the best rank. They need not be healthy, because a busy owner is better
+    /// than none.
     pub fn best(&self) -> Result<Vec<SessionId>, StoreError> {
         let ranked = self.ranked()?;
         let best: Option<OwnerRank> = ranked.iter().map(|(rank, _)| *rank).max();

@@ -22,11 +22,12 @@ use crate::{
 
 const LOG_TARGET: &str = "node::cluster::keeper";
 
-/// Leaves time for a voter with a working link to take the shard over, which interrupts nothing.
+/// How long a node must be unreachable before its session is ended. The delay leaves time for a voter with a working
+/// link to take the shard over, which interrupts no work.
 const TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs on the leader of `shard`, and never returns.
+/// Ends the sessions that hold work in `shard` and stay unreachable. Runs on the leader of `shard`, and never returns.
 pub(super) async fn run(groups: &Groups, shard: ShardId) {
     let mut health = groups.shared_health().watch();
     let mut first_seen: BTreeMap<SessionId, Instant> = BTreeMap::new();
