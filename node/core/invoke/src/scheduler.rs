@@ -1,6 +1,13 @@
 //! Takes work for which a task waits through its action's queue: blocking calls, requests to apps, and what peers forward.
 //!
-//! The action's actor answers with a container, or sends the work to a peer. Work that no peer takes returns to its place.
+//! The [queue](whisp_containers::queue) decides where work runs, but does no I/O, so the task that waits for the work
+//! carries out the decision. [`Scheduler::wait`] queues the work and returns the queue's answer: a container, a
+//! redirect or a refusal. [`Scheduler::follow`] acts on that answer, and sends the work to a peer if the queue has
+//! chosen one.
+//!
+//! Nothing has run when the queue answers, so the work can still go elsewhere. Work that no peer takes comes back as
+//! [`Scheduled::Returned`]. The lanes order entries by their position and first arrival, so work that is queued again
+//! with those values returns to its place.
 
 use std::{sync::Arc, time::Instant};
 

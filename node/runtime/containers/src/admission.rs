@@ -1,5 +1,26 @@
 //! Shares a node's memory and cores between the [queues](crate::queue) of its actions. It has no clock and does no I/O.
 //!
+//! Each queue knows how many containers its pools want, but not what the rest of the node needs. A pool that wants a
+//! container therefore makes a *request*. After an event, such as the end of a start or a pause, admission visits the
+//! requests in a fair order. A request needs a permit from each limiter, and then memory. If too little memory is free,
+//! admission pauses idle containers, and evicts unused ones unless waiting for a running call costs less than starting
+//! them again. A request that is not admitted keeps its place, and its pool records the cause of the wait.
+//!
+//! Admission keeps these invariants:
+//!
+//! - A request is for a container, and reserves no work. If the pool's work is served or cancelled first, a start that
+//!   has not begun is cancelled.
+//! - An action has one place in the order, however much work it has, so a large backlog gains nothing over a single
+//!   call.
+//! - A request that a limiter holds delays nobody. A request that lacks memory is overtaken only by work that is
+//!   expected not to delay it.
+//! - Memory is *committed* when a start is admitted, and *occupied* from the container's creation to the end of its
+//!   destruction. A start begins only when it fits in both [totals](crate::memory), so it never uses the memory of an
+//!   evicted container that still exists.
+//! - A container that runs a call is never paused or evicted to make room.
+//! - Admission locks at most one queue at a time. Each method leaves its work as [`Effect`]s, which the caller performs
+//!   after it has released the locks.
+//!
 //! | module | decides |
 //! | --- | --- |
 //! | `fair_queue` | whose request is next: the namespaces go round robin, and their actions in turn |
@@ -13,8 +34,6 @@
 //! | `recursion` | which call is refused when a recursion has filled the node |
 //! | `loans` | whether the node can spare one of an action's instances for a peer |
 //! | `review` | when containers are sampled |
-//!
-//! A request is for a container, and reserves no work. Each method leaves its work as [`Effect`]s.
 //!
 //! Source: apache/openwhisk `ContainerPool.scala`, `ContainerPoolTests`; restatedev/restate `crates/vqueues`.
 
@@ -105,10 +124,12 @@ struct Resources<C, W, E> {
     pausing_bytes: u64,
     pause_order: LazyOrder<Instant>,
     eviction_order: LazyOrder<Rank>,
-    /// For how long pools without a container have waited to spare others, less the cost of the evictions since.
+    /// The time that pools without a container have waited instead of evicting, less the cost of the evictions since.
+    /// It counts towards the wait of later requests, so that many short waits eventually justify an eviction (see
+    /// [`wait_or_evict`]).
     earlier_waits: Duration,
     evicted_servers: EvictedServers,
-    /// Since when each obsolete pool has been so.
+    /// The obsolete pools, each with the time at which it became obsolete.
     obsolete: BTreeMap<PoolHandle, Instant>,
     effects: Vec<Effect<C, W, E>>,
 }

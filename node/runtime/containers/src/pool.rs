@@ -115,13 +115,13 @@ pub(crate) struct Inner {
     addresses: SourceAddresses,
     templates: Templates,
     census: Census,
-    /// `None` if paused containers keep their limits.
+    /// The capacity is `None` if paused containers keep their limits.
     pub capacity: Option<Capacity>,
-    /// One permit per unpooled container.
+    /// Each unpooled container holds one of these permits.
     pub unpooled: FairSemaphore,
     /// Accepted work holds this while it waits for such a permit, so that no caller waits behind a backlog.
     unpooled_backlog: tokio::sync::Mutex<()>,
-    /// Notified on every state change once draining has begun.
+    /// Wakes its waiters on every state change once draining has begun.
     pub changed: Notify,
 }
 
@@ -263,7 +263,7 @@ impl Pools {
         if concurrency > 1 && self.inner.backend.overlaps_with_own_runtime(kind) { concurrency as usize } else { 1 }
     }
 
-    /// Activations that have a container. Cheap.
+    /// The number of activations that have a container. The call is cheap.
     pub fn leases(&self) -> usize {
         self.inner.counters.total(Total::Leases)
     }
@@ -273,13 +273,13 @@ impl Pools {
         in_use(&self.inner.admission.lock())
     }
 
-    /// The queued accepted work for which no container has been requested. Loads omit it. Cheap.
+    /// The queued accepted work for which no container has been requested. Loads omit it. The call is cheap.
     #[doc(hidden)]
     pub fn unrequested(&self) -> usize {
         self.inner.counters.total(Total::Unrequested)
     }
 
-    /// False if nothing waits for admission. Cheap.
+    /// Returns false if nothing waits for admission. The call is cheap.
     #[doc(hidden)]
     pub fn has_queue(&self) -> bool {
         self.inner.counters.is_contended.load(Relaxed)
@@ -338,7 +338,7 @@ impl Pools {
         }
     }
 
-    /// The state right now.
+    /// Returns a snapshot of the pools and their memory.
     pub fn report(&self) -> PoolReport {
         self.inner.admission.lock().report()
     }
@@ -349,13 +349,13 @@ impl Pools {
         self.inner.admission.lock().memory_report()
     }
 
-    /// Why containers keep their scratch files in memory against the configuration. Cheap.
+    /// Why containers keep their scratch files in memory against the configuration. The call is cheap.
     #[doc(hidden)]
     pub fn scratch_problem(&self) -> Option<String> {
         self.inner.backend.scratch_problem()
     }
 
-    /// Says which limits of containers the backend cannot enforce, if there are any. Cheap.
+    /// Says which limits of containers the backend cannot enforce, if there are any. The call is cheap.
     #[doc(hidden)]
     pub fn unenforced_limits(&self) -> Option<String> {
         self.inner.backend.unenforced_limits()

@@ -1,5 +1,23 @@
 //! The queue of one action and invoking namespace, with the pools of all its versions. It has no clock and does no I/O.
 //!
+//! A cold start often takes longer than many calls, so the queue does not start a container for each call that finds
+//! none idle. Work waits as an [`Entry`] in the pool of its version, and each container that becomes free takes the
+//! next entry. The action's actor watches the entries that remain. It lets them wait if the busy containers will soon
+//! serve them, forwards them if a peer suits them better, and otherwise asks [admission](crate::admission) for more
+//! containers. The queue thus decides how many containers a pool wants, and admission decides when the pool gets them.
+//!
+//! An entry is either a *call*, for which a task on this node waits, or *stored* work, which stays in its shard while
+//! the queue holds only its ID. A container is *pending* while it is being started or resumed for the pool's entries.
+//! The queue keeps these invariants:
+//!
+//! - No container is reserved for an entry. The lanes choose the entry only when a container is ready, so a slow start
+//!   does not delay a call that another container could serve.
+//! - New work takes the warm path only while no entry waits in its pool, so it cannot bypass the order of the lanes.
+//! - Entries that may run on this node always have something to wait for. If their pool has no busy container, it wants
+//!   at least one pending container, whatever the actor has decided.
+//! - Answers and operations on containers are returned as [`Effect`]s, which the caller performs after it has released
+//!   the lock.
+//!
 //! | module | decides |
 //! | --- | --- |
 //! | `lanes` | which waiting work is next |
@@ -67,7 +85,7 @@ pub struct Request {
     pub spec: PoolSpec,
     pub terms: AdmissionTerms,
     pub entry: Entry,
-    /// `None` if the work never leaves this node.
+    /// The router is `None` if the work never leaves this node.
     pub router: Option<Arc<dyn Router>>,
 }
 
@@ -83,11 +101,11 @@ pub(crate) struct Queued<C, W> {
 /// `C` is the handle of a container, and `W` is the channel on which waiting work gets its answer.
 #[derive(Debug)]
 pub struct ActionQueue<C, W> {
-    /// Unique on the node.
+    /// The ID is unique on the node.
     pub(crate) id: u64,
     pub(crate) namespace: EntityName,
     counters: Arc<Counters>,
-    /// One for each version, environment and workload. The newest is last.
+    /// The queue has one pool for each version, environment and workload. The newest is last.
     pools: Mutex<Vec<Pool<C, W>>>,
 }
 
@@ -123,7 +141,7 @@ impl<C: Share, W> ActionQueue<C, W> {
         }))
     }
 
-    /// One turn of the actor. Returns the pools that admission must [visit](crate::admission::Admission::visit).
+    /// Runs one turn of the actor. Returns the pools that admission must [visit](crate::admission::Admission::visit).
     /// Call [`Self::next_wake`] afterwards.
     pub(crate) fn dispatch<E>(&self, now: Instant, effects: &mut Vec<Effect<C, W, E>>) -> Vec<PoolRef<C, W>> {
         let mut to_visit = Vec::new();
@@ -181,7 +199,7 @@ impl<C, W> Clone for PoolRef<C, W> {
 }
 
 impl<C, W> PoolRef<C, W> {
-    /// `None` once the pool has been dropped.
+    /// Locks the pool, or returns `None` once it has been dropped.
     pub(crate) fn try_lock(&self) -> Option<PoolGuard<'_, C, W>> {
         self.queue.find(|pool| pool.handle == self.handle)
     }

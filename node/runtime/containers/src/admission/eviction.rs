@@ -60,20 +60,21 @@ impl<K: Ord + Copy> LazyOrder<K> {
 pub(super) struct Victim {
     pool: PoolHandle,
     pub rank: Rank,
-    pub charge: u64,
-    /// The memory that it needs to run.
-    pub bytes: u64,
-    /// The time that another container would take to replace it.
-    pub restart: Duration,
+    /// The memory that an eviction frees. It is less than `running_bytes` if the container has been shrunk.
+    pub charged_bytes: u64,
+    /// The memory that the container needs to run.
+    pub running_bytes: u64,
+    /// The time that it would take to start a replacement.
+    pub restart_duration: Duration,
     /// The usual time between the calls of its pool, if it has had several.
-    pub gap: Option<Duration>,
-    /// Its pool has no other container.
+    pub mean_gap: Option<Duration>,
+    /// The container's pool has no other one.
     pub is_last: bool,
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
-    /// The lowest ranked containers that together are charged `deficit`, among those that `may_evict` allows. `None` if they
-    /// are too few. The gate must be closed.
+    /// Returns the lowest ranked containers that together are charged `deficit`, among those that `may_evict` allows.
+    /// Returns `None` if they are too few. The gate must be closed.
     pub(super) fn victims(
         &mut self,
         deficit: u64,
@@ -91,7 +92,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
                 candidates.first_entry().filter(|entry| matches!(entry.key(), (rank, _) if is_lowest(*rank)))
             {
                 let victim: Victim = lowest.remove();
-                freed += victim.charge;
+                freed += victim.charged_bytes;
                 victims.push(victim);
                 continue;
             }
@@ -221,7 +222,15 @@ impl<C: Share, W, E> Resources<C, W, E> {
             let existing = pool.containers.existing().saturating_sub(gone);
             let (rank, is_last) = (pool.rank_among(existing, last_used), existing <= 1);
             let restart = pool.history.restart(is_last);
-            Victim { pool: pool.handle, rank, charge, bytes: pool.bytes(), restart, gap: pool.history.gap, is_last }
+            Victim {
+                pool: pool.handle,
+                rank,
+                charged_bytes: charge,
+                running_bytes: pool.bytes(),
+                restart_duration: restart,
+                mean_gap: pool.history.mean_gap,
+                is_last,
+            }
         });
         let is_allowed = |victim: &Victim| match purpose {
             Purpose::Call => true,

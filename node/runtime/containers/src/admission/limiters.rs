@@ -123,14 +123,15 @@ struct PoolUsage {
     /// For how long each container that is in use, or about to be, is expected to stay so.
     hold_times: Vec<HoldTime>,
     max_containers: Option<usize>,
-    /// `None` unless the action may call others.
+    /// The memory of the pool's parents. It is `None` unless the action may call others.
     parents: Option<ParentMemory>,
     is_capped: bool,
     is_deadlocked: bool,
     cpu: CpuLoad,
     server: ServerClaim,
-    /// For tasks and workers: the memory of one server of their app, and the arrival of the oldest that needs a container.
-    server_bytes: u64,
+    /// The memory of one server of the app, if this is a pool of tasks or workers.
+    app_server_bytes: u64,
+    /// The arrival of the oldest entry, if the pool needs a container. Tasks and workers start in this order.
     oldest_request: Option<(Instant, u64)>,
 }
 
@@ -148,7 +149,7 @@ impl PoolUsage {
             is_deadlocked: pool.cause() == Some(WaitCause::Deadlock),
             cpu: pool.cpu_load(now),
             server: ServerClaim::of(pool, can_shrink, now),
-            server_bytes: pool.terms.server_memory.unwrap_or(pool.spec.memory).bytes(),
+            app_server_bytes: pool.terms.server_memory.unwrap_or(pool.spec.memory).bytes(),
             oldest_request: pool.oldest_entry().filter(|_| pool.unserved() > 0 && pool.accepts_work()),
         }
     }
@@ -179,7 +180,7 @@ impl PoolUsage {
 /// A pool's request to use one more container.
 pub(super) struct PoolRequest {
     pool: PoolUsage,
-    /// The depth and the wait of the work that would get it.
+    /// The depth and the wait of the work that would get the container.
     depth: u8,
     waited: Duration,
     is_batch: bool,

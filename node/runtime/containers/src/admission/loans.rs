@@ -37,7 +37,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         may_withdraw
     }
 
-    /// Visits every pool.
+    /// Adds `change` to the cap of `action` on this node. Visits every pool.
     pub(crate) fn change_cap(&mut self, action: &FullyQualifiedName, change: isize) {
         self.node.counters.add_borrowed_instances(action, change);
         for handle in self.collect(|pool| (pool.spec.id.action == *action).then_some(pool.handle)) {

@@ -32,19 +32,20 @@ const MAX_HELD_PER_EVENT: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
-    /// Those at the front, and that of the pool which the event concerns.
+    /// The pass considers the requests at the front, and the request of the pool that the event concerns.
     Front(Option<PoolHandle>),
 }
 
 /// The requests that lack memory.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// The shortest of their windows, and the longest of their waits.
+    /// The shortest of the requests' windows.
     pub window: Window,
+    /// The longest wait among the requests whose windows have a known end.
     longest_wait: Duration,
     pools: Vec<PoolHandle>,
-    /// The first pool of each namespace that has been overtaken. It goes first from then on, or the turns that others of its
-    /// namespace take would move it to the back again and again.
+    /// The first pool of each namespace that has been overtaken. Such a pool goes first from then on. Each admission
+    /// moves a namespace to the back, so the other pools of its namespace could otherwise push it back again and again.
     pub overtaken: Vec<(EntityName, PoolHandle)>,
 }
 
@@ -56,12 +57,13 @@ impl Blocked {
 
 #[derive(Default)]
 struct Pass {
-    /// Measured on demand, and again after each admission.
+    /// The limiters are measured on demand, and again after each admission.
     limiters: Option<Limiters>,
     held: BTreeSet<PoolHandle>,
     blocked: Blocked,
-    /// The blocked pools that will get their memory, so that overtaking them must not become a habit.
-    lacking: Vec<(EntityName, PoolHandle)>,
+    /// The blocked pools that wait for leases which will end. If this pass admits a later request, they count as
+    /// overtaken.
+    awaiting_memory: Vec<(EntityName, PoolHandle)>,
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
@@ -97,7 +99,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         self.node.blocked = pass.blocked;
     }
 
-    /// Returns false if the scope ends before the last request.
+    /// Considers the requests in the order of service. Each admission changes that order, so the search then begins
+    /// again at the front, and skips the pools that are held. Returns false if the scope ends before the last request.
     fn consider_in_order(&mut self, scope: Scope, pass: &mut Pass) -> bool {
         let mut cursor = None;
         loop {
@@ -154,7 +157,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         self.node.note_admission(&mut reference.lock());
         self.requests.end_turn(&reference.queue, self.node.now);
         pass.limiters = None;
-        for (namespace, lacking) in pass.lacking.drain(..) {
+        for (namespace, lacking) in pass.awaiting_memory.drain(..) {
             if pass.blocked.overtaken.iter().all(|(other, _)| *other != namespace) {
                 pass.blocked.overtaken.push((namespace, lacking));
             }
@@ -181,7 +184,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
         };
         let is_idle_memory = window.for_calls == HoldTime::Timed(Duration::ZERO) && !self.node.expects_memory();
         if spec.id.workload.is_command() && is_idle_memory {
-            // Only the idle servers that it had to spare are in its way.
+            // The task or worker lacks only the memory of idle servers, which it may not evict.
             return Err(WaitCause::ServerReserve);
         }
         pass.blocked.window = pass.blocked.window.min(window);
@@ -189,7 +192,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
             pass.blocked.longest_wait = pass.blocked.longest_wait.max(waited);
         }
         if window.for_calls != HoldTime::Indefinite {
-            pass.lacking.push((spec.id.namespace.clone(), handle));
+            pass.awaiting_memory.push((spec.id.namespace.clone(), handle));
         }
         Err(WaitCause::Memory)
     }

@@ -32,7 +32,7 @@ pub(super) enum Purpose {
 /// Why a request gets no memory now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shortage {
-    /// Containers in use hold it, or a step that frees it is in progress.
+    /// Containers in use hold the memory, or a step that frees it is in progress.
     Held,
     /// Eviction would cost more than the wait for the containers in use, which is expected to take this long.
     Deferred(Duration),
@@ -112,7 +112,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         true
     }
 
-    /// A pool with a container that no call has used since it became obsolete. A call can name an old version.
+    /// Returns an obsolete pool with a container that no call has used since the pool became obsolete. A container that
+    /// was used later is spared, because a call can name an old version.
     pub(super) fn next_obsolete(&self) -> Option<PoolHandle> {
         let mut pools = self.node.obsolete.iter();
         let found = pools.find(|(handle, since)| self.pool(**handle).lock().unused().any(|it| it.last_used <= **since));

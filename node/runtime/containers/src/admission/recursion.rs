@@ -31,7 +31,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(100);
 struct Holder {
     spec: Arc<PoolSpec>,
     may_call: bool,
-    /// Its calls, all of which must wait for it to be stuck.
+    /// The number of calls in the container. The container is stuck only if all of them wait.
     users: usize,
     id: Option<ParentId>,
     /// The parents that wait for its calls.

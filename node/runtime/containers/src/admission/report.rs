@@ -1,4 +1,4 @@
-//! Snapshots of the pools. Each visits all of them.
+//! Snapshots of the pools. Each snapshot visits all pools.
 
 use std::{sync::Arc, time::Instant};
 
@@ -15,7 +15,8 @@ use crate::{
 #[derive(Debug)]
 pub struct MemoryReport {
     pub total: u64,
-    /// Includes the containers that no pool is charged for: prewarmed ones, and those that pause or stop.
+    /// The memory in use. It includes the containers that no pool is charged for: prewarmed ones, and those that pause
+    /// or stop.
     pub used: u64,
     pub pools: Vec<PoolMemory>,
 }

@@ -12,7 +12,7 @@ use crate::{
     queue::{Pool, PoolHandle},
 };
 
-/// This bounds the cost of a review. The containers that are due the longest go first.
+/// This bounds the cost of a review. The containers whose samples are most overdue go first.
 const MAX_SAMPLES: usize = 32;
 /// A function's pool stays active for this long after a call, so that steady calls do not enter it again and again.
 const LINGER: Duration = Duration::from_millis(250);
@@ -26,7 +26,8 @@ pub(crate) struct SampleRequest {
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
-    /// The samples for the next review. `None` if no review is needed until a lease begins or a request is held.
+    /// The samples for the next review. Returns `None` if no review is needed until a lease begins or a request is
+    /// held.
     pub(crate) fn due_samples(&mut self) -> Option<Vec<SampleRequest>> {
         let (now, mut is_needed) = (self.node.now, !self.requests.is_empty());
         let mut due: Vec<(Instant, SampleRequest)> = Vec::new();

@@ -49,7 +49,7 @@ impl<C: Share, W, E> StandaloneScheduler<C, W, E> {
         effects
     }
 
-    /// The warm path.
+    /// Leases a container on the warm path.
     pub fn take_warm(&mut self, id: &PoolId, now: Instant) -> Option<(PoolHandle, Held<C>)> {
         let mut pool = self.pool(id)?;
         pool.take_warm(now).map(|held| (pool.handle, held))

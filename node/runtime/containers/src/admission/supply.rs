@@ -147,7 +147,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
         if held.start == StartKind::Warm && pool.retired.contains(held.id) {
             return self.lose(pool, Some(held));
         }
-        pool.dispatch.wanted = pool.dispatch.wanted.saturating_sub(1);
+        pool.dispatch.wanted_pending = pool.dispatch.wanted_pending.saturating_sub(1);
         if pool.lanes.is_empty() {
             self.make_idle(pool, held);
         } else {
@@ -161,7 +161,7 @@ impl<C: Share, W, E> Resources<C, W, E> {
         self.fill_slots(pool);
     }
 
-    /// A permit is for a container with all its slots.
+    /// Gives waiting work the free slots of shared containers. A permit is for a container with all its slots.
     pub(super) fn fill_slots(&mut self, pool: &mut Pool<C, W>) {
         while !pool.lanes.is_empty()
             && let Some(held) = pool.lend_shared_slot()
@@ -186,8 +186,8 @@ impl<C: Share, W, E> Resources<C, W, E> {
         true
     }
 
-    /// Follows every event. Work that holds a permit takes the first container that is free, and the pool gives up what it
-    /// no longer needs.
+    /// Runs after every event. Work that holds a permit takes the first container that is free, and the pool gives up
+    /// what it no longer needs.
     pub(super) fn settle(&mut self, pool: &mut Pool<C, W>) {
         while pool.pending_slots() > 0 && pool.unserved() == 0 && self.lend_ready(pool, Turn::new(self.now)) {}
         while pool.has_excess() {

@@ -8,10 +8,33 @@
 //! - **The wait** is the time until the containers in use are expected to free enough memory. If the request has waited for
 //!   longer, that time counts instead, so a wrong estimate delays it by no more than the cost.
 //!
-//! Memory that is taken from rarely used victims stays available to later calls. The waits of earlier requests therefore count
-//! too, and lasting demand gets its memory. A victim in *steady use* soon takes its memory back, so its eviction serves only one
-//! call, and only the time that this call has waited to spare it counts. A backlog that has a container leaves such victims
-//! alone, because it would evict them after each of their calls.
+//! Memory that is taken from rarely used victims stays available to later calls. The waits of earlier requests
+//! therefore count too, and lasting demand gets its memory. A victim in *steady use* soon takes its memory back, so its
+//! eviction serves only one call, and only the time that this call has waited to spare it counts. A backlog that has a
+//! container leaves such victims alone, because it would evict them after each of their calls.
+//!
+//! # Example
+//!
+//! A node of 512 MB has eleven functions of 256 MB, each of which takes 200 ms to start. One runs a call, and ten are
+//! paused and charged 16 MB each, so 416 MB are committed. A call arrives for a paused function. Its resume needs
+//! 240 MB and only 96 MB are free, so the *deficit* is 144 MB. The request would have to evict all nine other paused
+//! containers.
+//!
+//! A victim's *break-even* is 16 starts, or 3.2 s, because it is charged a sixteenth of its memory. If its next call is
+//! expected within that time, its whole start counts. Otherwise the start is weighted by the break-even over the
+//! expected gap between calls. The alternative is to wait for the running call, whose container can then be paused,
+//! which frees 240 MB.
+//!
+//! | the victims' calls | cost | wait for the running call | the request |
+//! | --- | --- | --- | --- |
+//! | come every second | 9 × 200 ms = 1.8 s | 10 ms | waits |
+//! | come every second | 9 × 200 ms = 1.8 s | 1.9 s | evicts |
+//! | ended 60 s ago | 9 × 200 ms × 3.2 / 60 = 96 ms | 50 ms | waits |
+//! | ended 600 s ago | 9 × 200 ms × 3.2 / 600 = 9.6 ms | 50 ms | evicts |
+//!
+//! In the first row, evicting would save one caller at most 10 ms, and give nine others a cold start. If the running
+//! call hangs instead of ending, the request evicts once it has waited for 1.8 s. `tests/wait_or_evict.rs` runs such
+//! cases.
 //!
 //! Source: "Competitive Randomized Algorithms for Nonuniform Problems" (Karlin et al., 1994) for waiting as long as the
 //! alternative costs; "Serverless in the Wild" (ATC 2020) for keeping a function whose next call is near.
@@ -33,10 +56,13 @@ use crate::{
 const MAX_STEADY_GAP: Duration = Duration::from_secs(30);
 
 impl Victim {
-    /// For how long it is worth keeping unused. By then it has held as much memory over time as another start would.
+    /// Returns for how long the container is worth keeping unused.
+    ///
+    /// Both choices take memory for some time. Keeping the container takes its charge until the next call, and
+    /// replacing it takes its full memory for the duration of a start. The two products are equal at the break-even.
     fn break_even(&self) -> Duration {
-        let shrinkage = self.bytes as f32 / self.charge.max(1) as f32;
-        self.restart.min(MAX_STEADY_GAP).mul_f32(shrinkage).min(MAX_STEADY_GAP)
+        let shrinkage = self.running_bytes as f32 / self.charged_bytes.max(1) as f32;
+        self.restart_duration.min(MAX_STEADY_GAP).mul_f32(shrinkage).min(MAX_STEADY_GAP)
     }
 
     fn unused_for(&self, now: Instant) -> Duration {
@@ -45,31 +71,33 @@ impl Victim {
 
     /// The expected time until its next call.
     fn expected_gap(&self, now: Instant) -> Duration {
-        self.gap.unwrap_or(MAX_STEADY_GAP).max(self.unused_for(now))
+        self.mean_gap.unwrap_or(MAX_STEADY_GAP).max(self.unused_for(now))
     }
 
-    /// The other containers of a pool only serve overlapping calls.
+    /// Whether the next call is expected before the break-even. Only a pool's last container can be in steady use,
+    /// because the others only serve overlapping calls.
     pub(super) fn is_in_steady_use(&self, now: Instant) -> bool {
         self.is_last && self.expected_gap(now) < self.break_even()
     }
 
-    /// A function that is evicted after each call never shows a second one, so its last use has to suffice.
+    /// Like [`Self::is_in_steady_use`], but judges by the last use alone. A function that is evicted after each call
+    /// loses its history each time, so the node never learns the gap between its calls.
     fn may_be_in_steady_use(&self, now: Instant) -> bool {
         self.is_last && self.unused_for(now) < self.break_even()
     }
 
-    /// Its start, weighted by the chance that a call comes before the break-even.
+    /// The duration of the victim's next start, weighted by the chance that a call comes before the break-even.
     fn cost(&self, now: Instant) -> Duration {
         let chance = self.break_even().div_duration_f32(self.expected_gap(now));
-        self.restart.mul_f32(chance.min(1.0))
+        self.restart_duration.mul_f32(chance.min(1.0))
     }
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
     /// The containers that the pool `handle` evicts for the `deficit` of its request.
     ///
-    /// # Errors
-    /// If it waits instead.
+    /// # Errors Returns [`Shortage::Deferred`] if the request waits to spare the victims, and [`Shortage::Held`] if all
+    /// possible victims together would free too little.
     pub(super) fn wait_or_evict(
         &mut self,
         handle: PoolHandle,
@@ -78,6 +106,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
     ) -> Result<Vec<Victim>, Shortage> {
         let now = self.node.now;
         let Some(expected) = self.time_until_freed(handle, deficit) else {
+            // No call is expected to free enough memory, so waiting would spare nobody.
             return self.victims(deficit, purpose, |_| true).ok_or(Shortage::Held);
         };
         let mut pool = self.pool(handle).lock();
@@ -98,8 +127,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         Ok(victims)
     }
 
-    /// How long the pool `requester` is expected to wait if it evicts nothing: until one of its own containers is free, or
-    /// until others have been paused that together free `deficit`. `None` if neither is in sight.
+    /// Returns how long the pool `requester` is expected to wait if it evicts nothing: until one of its own containers
+    /// is free, or until others have been paused that together free `deficit`. Returns `None` if neither is in sight.
     fn time_until_freed(&self, requester: PoolHandle, deficit: u64) -> Option<Duration> {
         let mut ends: Vec<(Duration, u64)> = Vec::new();
         for reference in self.active_pools() {

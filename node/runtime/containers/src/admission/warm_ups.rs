@@ -19,7 +19,7 @@ use crate::{
 pub(crate) struct Initialization<C, W> {
     pub pool: PoolRef<C, W>,
     pub held: Held<C>,
-    /// Cancelled by eviction or shutdown.
+    /// An eviction or a shutdown cancels this token.
     pub cancel: CancellationToken,
 }
 

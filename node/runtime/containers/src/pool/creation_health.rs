@@ -20,7 +20,7 @@ use crate::{
 
 const LOG_TARGET: &str = "node::containers::creation_health";
 
-/// Pause after each trial.
+/// The pause after each trial.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(30);
 const TRIAL_MEMORY: ByteSize = ByteSize::mib(256);
@@ -33,7 +33,7 @@ enum Health {
     Working,
     /// A trial is due.
     Suspect,
-    /// With the error of the last trial.
+    /// Trials fail. The text is the error of the last one.
     Failing(String),
 }
 
@@ -44,15 +44,16 @@ pub(crate) struct CreationHealth {
     kinds: Mutex<[Option<String>; 2]>,
 }
 
-/// The kind of `request`, if it can serve as a trial. An image is a user's, and a container of an app or with its own
-/// runtime starts its process later.
+/// The kind of `request`, if it can serve as a trial. A custom image cannot, because its failure may be the fault of
+/// its user. Nor can a container of an app or with its own runtime, because it starts its process only after its
+/// creation.
 pub(crate) fn trial_kind(request: &ContainerRequest) -> Option<String> {
     let starts_later = request.workload.is_app() || request.has_own_runtime;
     (request.spec.image.is_none() && !starts_later).then(|| request.spec.kind.clone())
 }
 
 impl CreationHealth {
-    /// `kind`: see [`trial_kind`].
+    /// Records the outcome of a creation. `kind` is the result of [`trial_kind`].
     pub fn record(&self, kind: Option<String>, error: Option<&CreateError>) {
         match error {
             None if kind.is_some() => {
@@ -94,7 +95,7 @@ impl CreationHealth {
 }
 
 impl Pools {
-    /// Whether trials fail. Cheap.
+    /// Whether trials fail. The call is cheap.
     #[doc(hidden)]
     pub fn cannot_create(&self) -> bool {
         matches!(*self.inner.creation.health.borrow(), Health::Failing(_))

@@ -25,11 +25,11 @@ type Victim<'a> = Option<MutexGuard<'a, ()>>;
 /// The containers that the pools have given up, and that still occupy memory.
 #[derive(Default)]
 pub(crate) struct Destructions {
-    /// Has a token for each container.
+    /// The tracker has a token for each container.
     pub tasks: TaskTracker,
     /// Whether a start or a resume waits for their memory.
     is_awaited: watch::Sender<bool>,
-    /// Held for the container that is killed next, so that no more are killed than necessary.
+    /// The container that is killed next holds this lock, so that no more are killed than necessary.
     next_victim: Mutex<()>,
     shutdown_began: CancellationToken,
     shutdown_grace_ended: CancellationToken,
@@ -82,7 +82,8 @@ impl Destructions {
         std::future::pending().await
     }
 
-    /// Returns the reason once a container must be killed. A need for its memory leaves it `minimum`.
+    /// Returns the reason once a container must be killed. If its memory is needed, the container still gets a grace
+    /// period of `minimum`.
     async fn grace_cut<'a>(&'a self, minimum: Duration, is_evicted: bool, victim: &mut Victim<'a>) -> &'static str {
         let memory_needed = async {
             if !minimum.is_zero() {

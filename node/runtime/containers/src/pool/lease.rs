@@ -33,7 +33,7 @@ pub struct Lease {
     /// Whether this was a cold, prewarmed or warm start.
     pub start: StartKind,
     owner: Owner,
-    /// `None` once it was passed on.
+    /// The container. It is `None` once it has been passed on.
     live: Option<Live>,
 }
 
@@ -89,7 +89,7 @@ impl Slot {
 }
 
 impl Lease {
-    /// Its holder must call [`Self::begin`].
+    /// Creates a lease, whose holder must call [`Self::begin`].
     pub(super) fn new(pools: Pools, pool: PoolRef, held: Held<Live>) -> Self {
         let Held { id, bytes, start, container } = held;
         Self { start, owner: Owner::Pool(Slot { pools, pool, id, bytes, since: None }), live: Some(container) }
@@ -269,7 +269,7 @@ impl Lease {
         drop(self);
     }
 
-    /// The handle of a lease that has not begun. `None` for an unpooled container, which is dropped.
+    /// The handle of a lease that has not begun. Returns `None` for an unpooled container, which is dropped.
     pub(super) fn into_held(mut self) -> Option<Held<Live>> {
         let Owner::Pool(slot) = &self.owner else { return None };
         Some(slot.held(self.start, self.live.take()?))

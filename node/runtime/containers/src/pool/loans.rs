@@ -20,7 +20,7 @@ impl Pools {
         self.decide(|admission| admission.withdraw_instance(action, unused_for))
     }
 
-    /// Calls that run beyond a lowered cap go on.
+    /// Adds `change` to the cap of `action` on this node. Calls that run beyond a lowered cap go on.
     #[doc(hidden)]
     pub fn change_cap(&self, action: &FullyQualifiedName, change: isize) {
         self.decide(|admission| admission.change_cap(action, change));

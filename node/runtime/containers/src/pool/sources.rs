@@ -16,7 +16,7 @@ use crate::{
     queue::{ParentId, Parentage, PoolHandle},
 };
 
-/// The containers that have had each source address last. The containers' subnet bounds its size.
+/// Maps each source address to the containers that have had it last. The containers' subnet bounds the size of the map.
 #[derive(Default)]
 pub(super) struct SourceAddresses(RwLock<HashMap<IpAddr, Senders>>);
 

@@ -27,7 +27,8 @@ pub enum Assignment {
 
 /// Accepted work, for which no task waits.
 pub trait StoredWork: Send {
-    /// Must not block. The task that takes a container must [begin](Lease::begin) its lease.
+    /// Delivers the queue's answer, and must not block. The task that takes a container must [begin](Lease::begin) its
+    /// lease.
     fn assign(self: Box<Self>, assignment: Assignment, detour: Option<Detour>);
 
     /// Asks the work's shard whether the work has ended while it was queued, as it does if it is cancelled.
@@ -47,7 +48,7 @@ pub struct StoredBacklog {
     pub max_containers: Option<usize>,
     /// The entries for which no container has been requested.
     pub unrequested: usize,
-    /// Why no node can run them.
+    /// The reason why no node can run the entries.
     pub obstacle: Option<String>,
 }
 
@@ -57,7 +58,7 @@ pub(super) enum Responder {
 }
 
 impl Pools {
-    /// The warm path: leases a container of `id`. `None` if there is none, or if admission must decide.
+    /// The warm path: leases a container of `id`. Returns `None` if there is none, or if admission must decide.
     #[doc(hidden)]
     pub fn lease_warm(&self, id: &PoolId) -> Option<Lease> {
         let taken =
@@ -132,11 +133,11 @@ impl Pools {
     pub fn stored_backlogs(&self) -> Vec<StoredBacklog> {
         let mut found: Vec<(StoredBacklog, Option<Arc<dyn Router>>)> = Vec::new();
         self.inner.actors.for_each_pool(|pool| {
-            if pool.lanes.count(Origin::Shard) + pool.dispatch.detours > 0 {
+            if pool.lanes.count(Origin::Shard) + pool.dispatch.redirected_stored > 0 {
                 let (spec, max_containers) = (Arc::clone(&pool.spec), pool.cap());
                 let router = pool.dispatch.router.clone().filter(|_| pool.terms.must_leave);
                 let waiters = if pool.is_registered { pool.waiters() } else { pool.calls() };
-                let unrequested = pool.lanes.len() + pool.dispatch.detours - waiters;
+                let unrequested = pool.lanes.len() + pool.dispatch.redirected_stored - waiters;
                 found.push((StoredBacklog { spec, max_containers, unrequested, obstacle: None }, router));
             }
         });
@@ -183,7 +184,7 @@ impl Pools {
 /// A call in its action's queue. Dropping it leaves the queue, and a container that is on its way goes to the next work.
 pub struct QueuedCall {
     pools: Pools,
-    /// `None` once it has been answered.
+    /// The call's place in the queue. It is `None` once the call has been answered.
     place: Option<(PoolRef, Ticket)>,
     answer: oneshot::Receiver<Assignment>,
     since: Instant,

@@ -21,10 +21,10 @@ use crate::{
 
 #[derive(Debug)]
 pub(crate) enum Container<C> {
-    /// Its memory is committed. Its creation waits for that memory to be vacated, or for other creations.
+    /// The container's memory is committed. Its creation waits for that memory to be vacated, or for other creations.
     Admitted,
     Creating,
-    /// It is being created or initialized for the pool's minimum.
+    /// The container is being created or initialized for the pool's minimum.
     WarmUp(WarmUp),
     Idle(Idle<C>),
     Leased(Leased<C>),
@@ -69,12 +69,12 @@ pub(crate) struct Leased<C> {
     /// The number of leases, including those that their holders have not received yet.
     pub users: usize,
     /// When the received leases began, the oldest first.
-    pub began: Vec<Instant>,
+    pub lease_starts: Vec<Instant>,
     /// The pool's own handle, if the container serves concurrent calls.
     pub shared: Option<(Held<C>, Sharing)>,
     /// The number of activations above its call.
     pub depth: u8,
-    /// Set once its current call has invoked an action.
+    /// The container's registration as a parent. It is set once the current call has invoked an action.
     pub as_parent: Option<RunningParent>,
     /// The parentage of each of its calls that has one, with the time at which that lease began.
     pub parentages: Vec<(Instant, Parentage)>,
@@ -101,7 +101,7 @@ pub(crate) enum Left<C> {
 }
 
 impl<C> Container<C> {
-    /// Whether it will become free for waiting work by itself, and cannot be evicted until then.
+    /// Whether the container will become free for waiting work by itself, and cannot be evicted until then.
     pub fn is_pending(&self) -> bool {
         match self {
             Self::Admitted | Self::Creating | Self::ResumeAdmitted(_) | Self::Resuming => true,
@@ -148,7 +148,7 @@ impl<C> Container<C> {
 impl<C> Leased<C> {
     /// The age of its oldest lease.
     pub fn age(&self, now: Instant) -> Duration {
-        self.began.first().map_or(Duration::ZERO, |began| now.saturating_duration_since(*began))
+        self.lease_starts.first().map_or(Duration::ZERO, |began| now.saturating_duration_since(*began))
     }
 
     pub fn has_called(&self) -> bool {

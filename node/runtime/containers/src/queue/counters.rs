@@ -20,7 +20,7 @@ use crate::{config::Limits, memory::Gate};
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Total {
     Leases,
-    /// Containers in use; fewer than the leases if they are shared.
+    /// The containers in use. They are fewer than the leases if containers are shared.
     Running,
     /// Waiting calls, and the stored work for which a container has been requested.
     Waiters,
@@ -42,7 +42,7 @@ pub(super) type Usage = [usize; 8];
 #[derive(Debug)]
 pub(crate) struct Counters {
     pub limits: Limits,
-    /// `None` if the node cannot measure its containers, so that CPU is not a resource.
+    /// The number of cores. It is `None` if the node cannot measure its containers, so that CPU is not a resource.
     pub cores: Option<usize>,
     pub gate: Arc<Gate>,
     totals: [AtomicUsize; 8],
@@ -53,7 +53,7 @@ pub(crate) struct Counters {
     /// The instances that actions have borrowed from peers, less those that they have lent. It changes only under the lock
     /// of admission, and no other lock is taken under this one.
     borrowed_instances: Mutex<HashMap<FullyQualifiedName, isize>>,
-    /// Notified when a pool becomes active, a request is refused a container, or the node stops.
+    /// Wakes the monitor when a pool becomes active, a request is refused a container, or the node stops.
     pub needs_review: Notify,
     /// Admission publishes the remaining fields.
     pub is_open: AtomicBool,

@@ -36,13 +36,13 @@ pub(crate) struct CpuTrace {
 /// What an action's earlier calls took.
 #[derive(Debug, Default)]
 pub(crate) struct CpuHistory {
-    /// `None` if the action's containers are not measured.
+    /// The node's cores, or `None` if the action's containers are not measured.
     cores: Option<f32>,
     /// The latest lease had no meter.
     pub lacks_meter: bool,
-    /// A moving average. `None` until a call has ended.
+    /// The moving average of the calls. It is `None` until a call has ended.
     usual: Option<CallProfile>,
-    start: Duration,
+    start_cpu_time: Duration,
     /// A running call has taken much more than `usual`.
     pub is_outdated: bool,
 }
@@ -58,8 +58,10 @@ struct CallProfile {
 /// The cores that an action's calls want.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CpuLoad {
+    /// The load that counts against the action's own calls.
     pub own: f32,
-    /// Without the starts that wait for something else.
+    /// The load that counts against other actions. Once the [`START_TOLERANCE`] has passed, it omits the starts that
+    /// wait for something other than a core.
     pub for_others: f32,
 }
 
@@ -130,11 +132,11 @@ impl CpuHistory {
     }
 
     pub fn has_costly_start(&self) -> bool {
-        self.start >= SHORT_START
+        self.start_cpu_time >= SHORT_START
     }
 
     pub fn observe_start(&mut self, used: Duration) {
-        self.start = used;
+        self.start_cpu_time = used;
     }
 
     pub fn observe_call(&mut self, trace: &CpuTrace, used: Duration, now: Instant) {

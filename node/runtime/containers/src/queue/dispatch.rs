@@ -42,7 +42,7 @@ const LEND_DELAY: Duration = Duration::from_millis(500);
 pub(crate) enum LoanNeed {
     /// The pool has an instance, but no memory.
     Lend,
-    /// It has memory, but no instance.
+    /// The pool has memory, but no instance.
     Borrow,
 }
 
@@ -50,11 +50,11 @@ pub(crate) enum LoanNeed {
 #[derive(Debug)]
 pub(crate) struct Dispatch {
     /// The number of containers that should be pending, as last decided.
-    pub wanted: usize,
-    /// See [`Demand::detours`].
-    pub detours: usize,
+    pub wanted_pending: usize,
+    /// See [`Demand::redirected_stored`].
+    pub redirected_stored: usize,
     /// Consecutive offers that came back while no entry got a local container.
-    pub declines: u32,
+    pub consecutive_declines: u32,
     pub router: Option<Arc<dyn Router>>,
     /// The calls that have not been offered to the peers yet.
     arrivals: VecDeque<(Ticket, Arc<dyn Router>)>,
@@ -70,15 +70,15 @@ pub(crate) struct Dispatch {
     /// The number of consecutive forwarded calls, and the time of the last.
     forwarded: Option<(u32, Instant)>,
     last_start: Instant,
-    waiting_cost: Duration,
+    waited_since_last_start: Duration,
 }
 
 impl Dispatch {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            wanted: 0,
-            detours: 0,
-            declines: 0,
+            wanted_pending: 0,
+            redirected_stored: 0,
+            consecutive_declines: 0,
             router: None,
             arrivals: VecDeque::new(),
             outdated: VecDeque::new(),
@@ -89,13 +89,13 @@ impl Dispatch {
             next_refresh: now,
             forwarded: None,
             last_start: now,
-            waiting_cost: Duration::ZERO,
+            waited_since_last_start: Duration::ZERO,
         }
     }
 
     pub fn start_began(&mut self, now: Instant) {
         self.last_start = now;
-        self.waiting_cost = Duration::ZERO;
+        self.waited_since_last_start = Duration::ZERO;
     }
 
     fn forwarded(&self, now: Instant) -> u32 {
@@ -103,9 +103,9 @@ impl Dispatch {
     }
 }
 
-/// Events from other threads. Those that return a `bool` say whether the caller must wake the actor.
+/// These methods take events from other threads. A `bool` result says whether the caller must wake the actor.
 impl<C, W> Pool<C, W> {
-    /// Why `entry` can never be served, if so.
+    /// Returns the reason if `entry` can never be served.
     pub(super) fn refusal<E>(&self, terms: &AdmissionTerms, entry: &Entry) -> Option<Refusal<E>> {
         if !self.counters.is_open.load(Relaxed) {
             return Some(Refusal::ShuttingDown);
@@ -139,8 +139,8 @@ impl<C, W> Pool<C, W> {
         let dispatch = &mut self.dispatch;
         dispatch.has_new_call |= entry.origin != Origin::Shard;
         if entry.is_returned {
-            dispatch.declines += u32::from(std::mem::take(&mut dispatch.awaits_relief));
-            dispatch.next_offer = now + DECLINE_BACKOFF.delay_after(dispatch.declines + 1);
+            dispatch.consecutive_declines += u32::from(std::mem::take(&mut dispatch.awaits_relief));
+            dispatch.next_offer = now + DECLINE_BACKOFF.delay_after(dispatch.consecutive_declines + 1);
             dispatch.is_draining = false;
         } else if let Some(router) = router.as_ref().filter(|_| entry.origin == Origin::Client) {
             dispatch.arrivals.push_back((ticket, Arc::clone(router)));
@@ -187,7 +187,7 @@ impl<C, W> Pool<C, W> {
 
     /// A stored entry that was redirected has ended, or has been queued again.
     pub fn end_detour(&mut self, now: Instant) -> bool {
-        self.dispatch.detours -= 1;
+        self.dispatch.redirected_stored -= 1;
         self.wake_by(now)
     }
 
@@ -207,8 +207,8 @@ impl<C, W> Pool<C, W> {
 
     /// A container has become free for the oldest caller, who has waited for it until `now`.
     pub fn add_waiting_cost(&mut self, now: Instant) {
-        let cost = self.dispatch.waiting_cost + self.longest_wait(true, now);
-        self.dispatch.waiting_cost = cost.min(self.history.start);
+        let cost = self.dispatch.waited_since_last_start + self.longest_wait(true, now);
+        self.dispatch.waited_since_last_start = cost.min(self.history.fastest_start);
     }
 }
 
@@ -223,11 +223,11 @@ impl<C, W> Pool<C, W> {
     /// The number of containers that should be pending. A pool whose work nothing else will serve needs at least one.
     pub fn wanted(&self) -> usize {
         let waiting = self.lanes.len().saturating_sub(self.shared_slots(Sharing::Closed));
-        let wanted = self.dispatch.wanted.max(usize::from(self.containers.busy() == 0));
+        let wanted = self.dispatch.wanted_pending.max(usize::from(self.containers.busy() == 0));
         if self.accepts_work() { wanted.min(waiting.div_ceil(self.spec.slots)) } else { 0 }
     }
 
-    /// Whether it needs a permit: to use a container that it has, or for another one.
+    /// Whether the pool needs a permit, either to use a container that it has or to get another one.
     pub fn is_requesting(&self) -> bool {
         let can_use_slot = || self.accepts_work() && self.has_usable_slot();
         self.unserved() > 0 && (self.wanted() > self.containers.pending() || can_use_slot())
@@ -255,7 +255,7 @@ impl<C: Share, W> Pool<C, W> {
         self.wake_at = None;
         self.lanes.forget_orphans();
         // An idle pool must not keep its action in memory.
-        let is_idle = self.lanes.is_empty() && self.dispatch.detours == 0;
+        let is_idle = self.lanes.is_empty() && self.dispatch.redirected_stored == 0;
         self.dispatch.router.take_if(|_| is_idle);
         if let Some(router) = self.dispatch.router.clone().filter(|_| !self.lanes.is_empty()) {
             self.dispatch.is_draining = now >= self.dispatch.next_offer && router.is_draining() && router.has_peer();
@@ -300,7 +300,7 @@ impl<C: Share, W> Pool<C, W> {
         let decision = scaling::decide(&demand, |offer| self.choose_peer(offer, now));
         let (ticket, to) = match decision {
             Decision::Wait | Decision::Start(_) => {
-                self.dispatch.wanted = if let Decision::Start(containers) = decision { containers } else { 0 };
+                self.dispatch.wanted_pending = if let Decision::Start(containers) = decision { containers } else { 0 };
                 let stays = self.dispatch.arrivals.pop_front().is_some();
                 self.dispatch.forwarded.take_if(|_| stays);
                 return stays;
@@ -312,7 +312,7 @@ impl<C: Share, W> Pool<C, W> {
         };
         let (entry, reply) = ticket.and_then(|it| self.lanes.remove(it)).expect("the decision is about an entry");
         let detour = (entry.origin == Origin::Shard).then(|| self.reference());
-        self.dispatch.detours += usize::from(detour.is_some());
+        self.dispatch.redirected_stored += usize::from(detour.is_some());
         effects.push(Effect::Redirect { reply, to, detour });
         true
     }
@@ -323,8 +323,9 @@ impl<C: Share, W> Pool<C, W> {
             Offer::Relief(cause) if !can_return_to_peer(cause) && self.first_own().is_none() => return None,
             _ => self.dispatch.router.as_ref()?,
         };
-        // The load omits the work that is being placed. A backlog would never get local containers if it counted, so it
-        // does only while admission holds it. An entry then has half of it ahead, on average.
+        // The load omits the work that is being placed. If a backlog counted as load, this node would look busy and the
+        // backlog would never get local containers. The backlog therefore counts only while admission holds it, and
+        // then by half, because an entry has half of the backlog ahead of it on average.
         let is_held_backlog = matches!(offer, Offer::Backlog { .. }) && self.cause().is_some();
         let stored = if is_held_backlog { self.lanes.count(Origin::Shard) / 2 } else { 0 };
         let mut load = self.load();
@@ -378,35 +379,36 @@ impl<C: Share, W> Pool<C, W> {
         };
         let newest_call = self.lanes.newest_call().and_then(|ticket| self.lanes.get(ticket));
         let is_burst_over = newest_call.zip(history.last_return).is_some_and(|(newest, last_return)| {
-            let is_progressing = now < last_return + history.start + history.run.unwrap_or_default();
-            newest.since + history.start < last_return && is_progressing
+            let is_progressing = now < last_return + history.fastest_start + history.mean_run.unwrap_or_default();
+            newest.since + history.fastest_start < last_return && is_progressing
         });
         let outdated = dispatch.outdated.front().and_then(|ticket| self.lanes.get(*ticket));
         Demand {
             must_leave: self.terms.must_leave || dispatch.is_draining,
-            has_outdated_entry: outdated.is_some_and(|it| it.origin != Origin::Shard || dispatch.detours < MAX_DETOURS),
+            has_outdated_entry: outdated
+                .is_some_and(|it| it.origin != Origin::Shard || dispatch.redirected_stored < MAX_DETOURS),
             has_arrival: !dispatch.arrivals.is_empty(),
             may_offer: now >= dispatch.next_offer,
             may_return_item: self.may_return_item(now),
             wait_cause: self.cause(),
-            calls: self.calls(),
+            queued_calls: self.calls(),
             call_wait: self.longest_wait(true, now),
             has_movable_call: self.lanes.count(Origin::Client) + self.lanes.count(Origin::Peer) > 0,
-            stored: self.lanes.count(Origin::Shard),
+            queued_stored: self.lanes.count(Origin::Shard),
             has_accepted: self.lanes.first_accepted().is_some(),
             stored_wait: self.longest_wait(false, now),
-            detours: dispatch.detours,
+            redirected_stored: dispatch.redirected_stored,
             unserved: self.unserved(),
-            slots: self.spec.slots,
+            slots_per_container: self.spec.slots,
             free_slots: idle_slots + self.shared_slots(Sharing::Open) + self.shared_slots(Sharing::Closed),
-            busy: containers.busy(),
-            settled: containers.leased().filter(|leased| leased.turn.began + BACKLOG_DELAY <= now).count(),
-            pending: containers.pending(),
-            spare: containers.count(is_spare),
-            run: history.run,
-            start: history.start,
-            since_start: now.saturating_duration_since(dispatch.last_start),
-            waiting_cost: dispatch.waiting_cost,
+            busy_containers: containers.busy(),
+            long_busy_containers: containers.leased().filter(|leased| leased.turn.began + BACKLOG_DELAY <= now).count(),
+            pending_containers: containers.pending(),
+            paused_or_warming: containers.count(is_spare),
+            mean_run_duration: history.mean_run,
+            start_duration: history.fastest_start,
+            since_last_start: now.saturating_duration_since(dispatch.last_start),
+            waited_since_last_start: dispatch.waited_since_last_start,
             is_burst_over,
         }
     }
@@ -447,15 +449,16 @@ impl<C, W> Pool<C, W> {
         } else if self.committed() == 0 && waited >= BACKLOG_DELAY {
             // Thousands of pools can be waiting for admission, so they ask about the peers less and less often.
             (waited / 4).clamp(BACKLOG_DELAY, REFRESH_INTERVAL)
-        } else if self.calls() > self.dispatch.wanted && self.unserved() > 0 {
-            (self.history.start / 4).clamp(MIN_DECISION_INTERVAL, BACKLOG_DELAY)
+        } else if self.calls() > self.dispatch.wanted_pending && self.unserved() > 0 {
+            (self.history.fastest_start / 4).clamp(MIN_DECISION_INTERVAL, BACKLOG_DELAY)
         } else {
             BACKLOG_DELAY.checked_sub(waited).filter(|rest| !rest.is_zero()).unwrap_or(BACKLOG_DELAY)
         };
         Some(now + interval)
     }
 
-    /// The longest wait among the first entries of the lanes: of those for which a task waits, or of the stored ones.
+    /// Returns the longest wait among the first entries of the lanes. With `of_calls`, only the entries for which a
+    /// task waits count. Otherwise every lane but the callers' counts.
     fn longest_wait(&self, of_calls: bool, now: Instant) -> Duration {
         let heads = self.lanes.heads().map(|(entry, _)| entry);
         let wanted =

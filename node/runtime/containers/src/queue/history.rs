@@ -57,45 +57,46 @@ pub struct Observation {
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// A moving average. `None` while unknown.
-    pub run: Option<Duration>,
-    /// A decaying maximum.
+    /// The moving average of the run times. It is `None` until a call has ended.
+    pub mean_run: Option<Duration>,
+    /// The longest run time, which decays with each call.
     longest_run: Duration,
-    /// Follows shorter runs at once and longer ones slowly, so that an app's streams hardly affect it.
+    /// The run time of an ordinary request. It follows shorter runs at once and longer ones slowly, so that an app's
+    /// streams hardly affect it.
     pub short_run: Option<Duration>,
-    /// The fastest start, because the others competed for CPU.
-    pub start: Duration,
-    /// What the first fork has taken, which includes the top level. Zero if the action does not fork.
+    /// The duration of the fastest start. Slower starts are ignored, because they have competed for CPU.
+    pub fastest_start: Duration,
+    /// The duration of the first fork's start, which includes the top level. It is zero if the action does not fork.
     pub template_start: Duration,
     /// When the last lease ended.
     pub last_return: Option<Instant>,
-    /// A moving average of the time between the ends of two leases. `None` until there have been two.
-    pub gap: Option<Duration>,
+    /// A moving average of the time between the ends of two leases. It is `None` until two leases have ended.
+    pub mean_gap: Option<Duration>,
     /// The number of calls, decayed until `last_return`.
-    calls: f32,
+    decayed_calls: f32,
     /// The charge of the container that was paused last, in bytes.
     pub paused_bytes: Option<u64>,
 }
 
 impl History {
     pub fn observe(&mut self, Observation { run, start }: Observation, now: Instant) {
-        self.run = Some(self.run.map_or(run, |average| (3 * average + run) / 4));
+        self.mean_run = Some(self.mean_run.map_or(run, |average| (3 * average + run) / 4));
         self.longest_run = run.max(self.longest_run - self.longest_run / LONGEST_RUN_DECAY);
         if run <= MAX_SHORT_RUN {
             self.short_run = Some(self.short_run.map_or(run, |short| run.min(2 * short + Duration::from_millis(1))));
         }
-        if self.last_return.is_none() || start < self.start {
-            self.start = start;
+        if self.last_return.is_none() || start < self.fastest_start {
+            self.fastest_start = start;
         }
         let age = self.last_return.replace(now).map(|last| now.saturating_duration_since(last));
-        self.gap = age.map(|age| self.gap.map_or(age, |average| (3 * average + age) / 4));
+        self.mean_gap = age.map(|age| self.mean_gap.map_or(age, |average| (3 * average + age) / 4));
         let age = age.unwrap_or_default();
-        self.calls = self.calls * (-age.div_duration_f32(HALF_LIFE)).exp2() + 1.0;
+        self.decayed_calls = self.decayed_calls * (-age.div_duration_f32(HALF_LIFE)).exp2() + 1.0;
     }
 
     /// The hold time of a lease that has this `age`.
     pub fn hold_time(&self, workload: Workload, age: Duration) -> HoldTime {
-        match (workload, self.run_time(workload, self.run.unwrap_or(UNKNOWN_HOLD_TIME))) {
+        match (workload, self.run_time(workload, self.mean_run.unwrap_or(UNKNOWN_HOLD_TIME))) {
             (Workload::Function, HoldTime::Timed(usual)) => HoldTime::Timed(usual.max(age)),
             (Workload::Server, HoldTime::Timed(usual)) if age >= STREAM_AGE.max(2 * usual) => HoldTime::Indefinite,
             (_, usual) => usual,
@@ -112,7 +113,7 @@ impl History {
     /// The hold time of work that would overtake a request which has `waited` so long. The estimate grows with that wait, up to
     /// the longest run that is known, because one long call among the overtakers would make the request wait all over again.
     pub fn next_hold_time(&self, workload: Workload, waited: Duration) -> HoldTime {
-        let (usual, longest) = self.run.map_or((UNKNOWN_RUN_TIME, Duration::MAX), |run| (run, self.longest_run));
+        let (usual, longest) = self.mean_run.map_or((UNKNOWN_RUN_TIME, Duration::MAX), |run| (run, self.longest_run));
         self.run_time(workload, usual.max(longest.min(waited / 4)))
     }
 
@@ -125,9 +126,9 @@ impl History {
         }
     }
 
-    /// What it takes to replace a container. The template of a pool ends with its last fork.
+    /// The time that it takes to replace a container. The template of a pool ends with its last fork.
     pub fn restart(&self, is_last: bool) -> Duration {
-        if is_last { self.start.max(self.template_start) } else { self.start }
+        if is_last { self.fastest_start.max(self.template_start) } else { self.fastest_start }
     }
 
     /// How much later than under LRU a container of `bytes` is evicted. The order is that of frequency times start cost
@@ -138,7 +139,7 @@ impl History {
     pub fn bonus(&self, bytes: u64, is_last: bool) -> Duration {
         let megabytes = (self.paused_bytes.unwrap_or(bytes) >> 20).max(1) as f32;
         let cost = (self.restart(is_last).as_secs_f32() * 1e3 / megabytes / CHEAP).max(1.0);
-        let frequency = if is_last { self.calls.max(1.0) } else { 1.0 };
+        let frequency = if is_last { self.decayed_calls.max(1.0) } else { 1.0 };
         HALF_LIFE.mul_f32((cost * frequency).log2())
     }
 }

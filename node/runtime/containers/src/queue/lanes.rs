@@ -39,7 +39,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// 0 is the highest.
+    /// Returns the priority of the lane, where 0 is the highest.
     fn priority(self) -> usize {
         match self {
             Self::Recovered => 0,
@@ -71,7 +71,7 @@ pub struct Entry {
     pub position: u128,
     /// When the work first reached this node.
     pub since: Instant,
-    /// The number of activations above it.
+    /// The number of activations above the work.
     pub depth: u8,
     pub parent: Option<ParentLink>,
     /// How many owners the work has had before this node.
@@ -121,7 +121,7 @@ pub(crate) struct Lanes<W> {
     parents: Arc<RunningParents>,
     /// The number of entries that are [recursive](ParentLink::is_recursive).
     recursive: usize,
-    /// For each priority, the containers that it has had since a lower one had any.
+    /// The number of containers that each priority has had since a lower priority last had one.
     in_a_row: [u8; 3],
     is_newest_next: bool,
 }
@@ -250,7 +250,8 @@ impl<W> Lanes<W> {
         if is_child { entry.depth } else { 0 }
     }
 
-    /// Spares later searches the former children at the front.
+    /// Drops the entries that are no longer children from the front of the index, so that later searches need not skip
+    /// them.
     pub fn forget_orphans(&mut self) {
         while let Some((_, ticket)) = self.children.first_key_value()
             && self.get(*ticket).is_none_or(|entry| self.depth_of(entry) == 0)

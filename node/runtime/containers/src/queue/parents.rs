@@ -13,7 +13,8 @@ use whisp_base::stable_hash::StableHasher;
 
 /// Calls with more activations above them count as this deep, which bounds the reserves for children.
 pub(crate) const MAX_DEPTH: u8 = 15;
-/// A non-blocking call that would be deeper is no child. Its parents overlap, but hardly all wait for each other.
+/// A non-blocking call that would be deeper does not count as a child. The activations above it overlap in time, but
+/// are unlikely to be all waiting for each other.
 const MAX_DETACHED_DEPTH: u8 = 8;
 /// A longer cycle of actions is not recognized as a recursion.
 pub const MAX_WAITING_ACTIONS: usize = 16;
@@ -29,7 +30,7 @@ pub struct Parentage {
     pub parent: Option<ParentId>,
     /// The number of activations that wait for the call, each for the next.
     pub waiting: u16,
-    /// The hashes of their actions without repetitions, the nearest first.
+    /// The hashes of the waiting activations' actions without repetitions, the nearest first.
     pub waiting_actions: Vec<u32>,
 }
 

@@ -42,8 +42,8 @@ pub struct PoolHandle(pub(super) u64);
 pub(crate) struct Rank {
     /// The pool would fall below its minimum without the container.
     pub is_reserved: bool,
-    /// `last_used`, moved into the future by what the container is worth.
-    pub due: Instant,
+    /// The last use, moved into the future by the [worth](History::bonus) of the container.
+    pub weighted_last_use: Instant,
     pub last_used: Instant,
 }
 
@@ -61,20 +61,20 @@ pub(crate) struct Pool<C, W> {
     pub minimum: usize,
     /// The containers that have exited while they were unused, since the actor last looked.
     pub idle_exits: usize,
-    /// How often the containers of the minimum have failed to start or to stay up, since one last did.
+    /// How often the containers of the minimum have failed to start or to stay up, since one last stayed up.
     pub minimum_failures: u32,
-    /// Its containers are never paused.
+    /// The pool's containers are never paused.
     pub is_always_on: bool,
-    /// Its version has been replaced or deleted.
+    /// The pool's version has been replaced or deleted.
     pub is_obsolete: bool,
     pub retired: Retired,
     /// Admission knows the pool. It sets this field and the next five.
     pub is_registered: bool,
     pub wait_cause: Option<WaitCause>,
     pub last_admission: Option<Instant>,
-    /// Since when its next work has waited to spare other containers, which it could have evicted.
+    /// The time at which the pool's next work began to wait instead of evicting other containers.
     pub defers_since: Option<Instant>,
-    /// Lower bounds of its positions in the orders of eviction and pausing.
+    /// The lower bounds of the pool's positions in the orders of eviction and pausing.
     pub eviction_bound: Option<Rank>,
     pub pause_bound: Option<Instant>,
     /// When the actor will run for this pool, if it has been told.
@@ -82,7 +82,7 @@ pub(crate) struct Pool<C, W> {
     pub(super) counters: Arc<Counters>,
     queue: Weak<ActionQueue<C, W>>,
     hash: u32,
-    /// Its part of the node's totals, as they were last updated.
+    /// The pool's part of the node's totals, as they were last updated.
     pub(super) usage: Usage,
     /// Limiters and reviews visit the pool.
     is_active: bool,
@@ -122,7 +122,7 @@ impl<C, W> Pool<C, W> {
         }
     }
 
-    /// The queue has matched the namespace and the action already.
+    /// Compares the rest of `id`, because the queue has matched the namespace and the action already.
     pub(super) fn has_id(&self, id: &PoolId) -> bool {
         let own = &self.spec.id;
         (own.generation, own.revision, own.environment, own.workload)
@@ -165,7 +165,8 @@ impl<C, W> Pool<C, W> {
         self.lanes.len().saturating_sub(self.pending_slots())
     }
 
-    /// The calls that count against the run buffer. Those that only wait for a busy container do not, up to its size.
+    /// The calls that count against the run buffer. Calls that only wait for a busy container do not count, unless the
+    /// pool has more of them than the buffer holds.
     pub fn buffered(&self) -> usize {
         let is_held = self.wait_cause.is_some() || self.calls() > self.counters.limits.run_buffer;
         if is_held { self.calls().saturating_sub(self.pending_slots()) } else { 0 }
@@ -208,7 +209,7 @@ impl<C, W> Pool<C, W> {
     }
 
     pub fn owns_nothing(&self) -> bool {
-        self.containers.is_empty() && self.lanes.is_empty() && self.minimum + self.dispatch.detours == 0
+        self.containers.is_empty() && self.lanes.is_empty() && self.minimum + self.dispatch.redirected_stored == 0
     }
 
     /// Whether even its warm calls must pass a limiter.
@@ -222,13 +223,13 @@ impl<C, W> Pool<C, W> {
         !self.retired.contains(id) && self.containers.leased().any(lasts)
     }
 
-    /// How long each container in use is expected to stay so, if it also serves a `backlog` of calls during its turn. Those
-    /// are left out that may never end, or that may be waiting for a call of their own.
+    /// How long each container in use is expected to stay so, if it also serves a `backlog` of calls during its turn. A
+    /// container is left out if its lease may never end, or if it may be waiting for a call that it has made.
     pub fn times_until_free(&self, backlog: usize, now: Instant) -> impl Iterator<Item = Duration> {
         let history = &self.history;
         let start = history.restart(self.containers.existing() <= 1);
         let remainder = |age| history.remaining_time(self.workload(), age);
-        let backlog = history.run.unwrap_or_default() * backlog as u32;
+        let backlog = history.mean_run.unwrap_or_default() * backlog as u32;
         let leased = self.containers.leased().filter(|leased| !leased.has_called()).filter_map(move |leased| {
             let age = leased.age(now);
             let initialization = if leased.turn.awaits_start { start } else { Duration::ZERO };
@@ -263,9 +264,10 @@ impl<C, W> Pool<C, W> {
         self.lanes.heads().map(|(entry, serial)| (entry.since, serial)).min()
     }
 
-    /// It loses an unused container. A request that was held for that container now needs another, and keeps its place.
+    /// Notes that the pool loses an unused container. If admission was holding a request to use that container, the
+    /// pool now wants another one, so that the request keeps its place.
     pub fn keep_request(&mut self) {
-        self.dispatch.wanted += usize::from(self.cause().is_some());
+        self.dispatch.wanted_pending += usize::from(self.cause().is_some());
     }
 
     /// What its unserved entries wait for, if admission has refused them a container.
@@ -276,7 +278,7 @@ impl<C, W> Pool<C, W> {
 
 /// Leases.
 impl<C: Share, W> Pool<C, W> {
-    /// The first lease of a container that nobody uses.
+    /// Begins the first lease of a container that nobody uses.
     pub fn lend(&mut self, held: Held<C>, mut turn: Turn) -> Held<C> {
         let (id, is_initialized) = (held.id, held.start == StartKind::Warm);
         turn.awaits_start |= !is_initialized;
@@ -296,7 +298,7 @@ impl<C: Share, W> Pool<C, W> {
             is_initialized,
             turn,
             users: 1,
-            began: Vec::new(),
+            lease_starts: Vec::new(),
             shared,
             depth: 0,
             as_parent: None,
@@ -369,7 +371,7 @@ impl<C: Share, W> Pool<C, W> {
         if let Some(leased) = self.containers.leased_mut(held.id) {
             leased.depth = leased.depth.max(self.lanes.depth_of(&entry));
         }
-        self.dispatch.declines = 0;
+        self.dispatch.consecutive_declines = 0;
         self.defers_since = None;
         Effect::HandOver { reply, pool: self.reference(), held }
     }
@@ -394,10 +396,10 @@ impl<C, W> Pool<C, W> {
         self.rank_among(self.containers.existing(), last_used)
     }
 
-    /// The rank of one of the pool's containers, if so many were `existing`.
+    /// The rank of one of the pool's containers, if the pool had `existing` containers.
     pub fn rank_among(&self, existing: usize, last_used: Instant) -> Rank {
-        let due = last_used + self.history.bonus(self.bytes(), existing <= 1);
-        Rank { is_reserved: existing <= self.minimum, due, last_used }
+        let weighted_last_use = last_used + self.history.bonus(self.bytes(), existing <= 1);
+        Rank { is_reserved: existing <= self.minimum, weighted_last_use, last_used }
     }
 
     /// When the least recently used container that can be paused was last used.
@@ -411,12 +413,12 @@ impl<C, W> Pool<C, W> {
         self.counters.limits.pause_grace.is_some() && !self.is_always_on && !self.is_obsolete
     }
 
-    /// Whether it destroys each container that no waiting work needs. No request can name an app's old version.
+    /// Whether the pool destroys each container that no waiting work needs. No request can name an app's old version.
     pub fn keeps_nothing(&self) -> bool {
         self.is_obsolete && self.workload() != Workload::Function
     }
 
-    /// How long an unused container stays. `None` if the pool needs it for its minimum.
+    /// How long an unused container stays. Returns `None` if the pool needs it for its minimum.
     fn idle_timeout(&self) -> Option<Duration> {
         let configured = self.counters.limits.idle_timeout;
         let is_burst = configured == NO_IDLE_TIMEOUT && self.containers.existing() > 1;
@@ -482,7 +484,7 @@ impl<C, W> Pool<C, W> {
 
     /// The calls that wait, and the stored work for which containers have been requested.
     pub fn waiters(&self) -> usize {
-        let requested = self.dispatch.wanted.max(self.containers.pending());
+        let requested = self.dispatch.wanted_pending.max(self.containers.pending());
         self.calls() + self.lanes.count(Origin::Shard).min(requested)
     }
 

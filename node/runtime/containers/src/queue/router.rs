@@ -31,8 +31,8 @@ pub struct LocalState {
     pub forwarded: u32,
 }
 
-/// A pool keeps the router of its newest request, and prefers one that is not pinned. The queue's lock is held during the synchronous methods, so they must
-/// neither block nor use a queue.
+/// A pool keeps the router of its newest request, and prefers one that is not pinned. The queue's lock is held during
+/// the synchronous methods, so they must neither block nor use a queue.
 #[async_trait]
 pub trait Router: Send + Sync {
     /// The peer that suits the work better than this node.
@@ -53,7 +53,7 @@ pub trait Router: Send + Sync {
         false
     }
 
-    /// A sentence for users, if no live node can run the action.
+    /// Returns a sentence that tells users why no live node can run the action, if none can.
     fn obstacle(&self) -> Option<String> {
         None
     }
@@ -69,7 +69,7 @@ pub trait Router: Send + Sync {
     /// The work has memory here but no instance, and a full peer may have one to spare.
     async fn borrow_instance(&self) {}
 
-    /// `None` if the request would now go to another pool, or to none.
+    /// Returns the terms that apply now, or `None` if the request would now go to another pool, or to none.
     async fn current_terms(&self) -> Option<AdmissionTerms>;
 }
 

@@ -21,7 +21,7 @@ const AFFINITY: Duration = Duration::from_millis(10);
 /// What the holder of a lease reports when it ends.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LeaseEnd {
-    /// As passed to [`Pool::lease_began`].
+    /// The time that was passed to [`Pool::lease_began`].
     pub began: Option<Instant>,
     pub observation: Option<Observation>,
     /// How long the container took to start. For a fork, that includes its wait for the template.
@@ -98,7 +98,8 @@ impl<C: Share, W> Pool<C, W> {
         Some(self.lend(held, Turn::new(now)))
     }
 
-    /// The position of the idle container to use next. Those that still need their code come last.
+    /// The position of the idle container to use next. A container that still needs its code is chosen only if no other
+    /// is idle.
     pub fn preferred_idle(&self) -> Option<usize> {
         let idle = || self.containers.iter().enumerate().rev().filter_map(|(at, it)| Some((at, it.idle()?)));
         let mut warm = idle().filter(|(_, idle)| idle.has_code()).peekable();
@@ -129,11 +130,11 @@ impl<C, W> Pool<C, W> {
     pub fn lease_began(&mut self, id: ContainerId, meter: Option<&Arc<CpuMeter>>, now: Instant) {
         self.cpu.lacks_meter = meter.is_none();
         let Some(leased) = self.containers.leased_mut(id) else { return };
-        if leased.began.is_empty() {
+        if leased.lease_starts.is_empty() {
             leased.cpu = CpuTrace::beginning(now);
             leased.meter = meter.cloned();
         }
-        leased.began.push(now);
+        leased.lease_starts.push(now);
     }
 
     pub fn lease_ended(&mut self, id: ContainerId, end: LeaseEnd, now: Instant) {
@@ -147,8 +148,8 @@ impl<C, W> Pool<C, W> {
         if let Some(observation) = end.observation {
             leased.turn.credit_start(end.start_took, now - observation.run);
         }
-        if let Some(at) = leased.began.iter().rposition(|began| Some(*began) == end.began) {
-            leased.began.remove(at);
+        if let Some(at) = leased.lease_starts.iter().rposition(|began| Some(*began) == end.began) {
+            leased.lease_starts.remove(at);
         }
         if let Some(at) = leased.parentages.iter().position(|(began, _)| Some(*began) == end.began) {
             leased.parentages.remove(at);
@@ -187,8 +188,8 @@ impl<C, W> Pool<C, W> {
         leased.parentages.push((began, parentage));
     }
 
-    /// The container has invoked an action. If an activation has made that call, returns the parentage that it has as a
-    /// blocking one.
+    /// The container has invoked an action. If an activation has made that call, returns the parentage that the call
+    /// has if it is blocking.
     pub fn called_action(&mut self, id: ContainerId) -> Option<Parentage> {
         let is_function = self.workload() == Workload::Function;
         let leased = self.containers.leased_mut(id).filter(|_| is_function)?;

@@ -22,7 +22,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ParentMemory {
     bytes_by_depth: [u64; DEPTHS],
     /// The containers that have called an action and use no CPU.
-    pub waiting: usize,
+    pub waiting_parents: usize,
     has_recent_start: bool,
 }
 
@@ -36,7 +36,7 @@ impl ParentMemory {
         }
         Self {
             bytes_by_depth,
-            waiting: leased().filter(|leased| leased.has_called() && leased.cpu.is_asleep()).count(),
+            waiting_parents: leased().filter(|leased| leased.has_called() && leased.cpu.is_asleep()).count(),
             has_recent_start: pending > 0 || leased().any(|leased| leased.age(now) < STALL_TIMEOUT),
         }
     }
@@ -60,7 +60,7 @@ impl ChildReserve {
             for (total, bytes) in reserve.parent_bytes_by_depth.iter_mut().zip(parents.bytes_by_depth) {
                 *total += bytes;
             }
-            reserve.waiting_parent_bytes += parents.waiting as u64 * pool.bytes();
+            reserve.waiting_parent_bytes += parents.waiting_parents as u64 * pool.bytes();
             reserve.has_recent_start |= parents.has_recent_start;
         }
         reserve

@@ -19,8 +19,8 @@ pub(super) struct InstanceLimiter(Vec<Instances>);
 struct Instances {
     spec: Arc<PoolSpec>,
     in_use: usize,
-    /// Those of them that wait for a call that they have made.
-    waiting: usize,
+    /// The containers in use that wait for a call that they have made.
+    waiting_parents: usize,
 }
 
 impl InstanceLimiter {
@@ -28,7 +28,7 @@ impl InstanceLimiter {
         let instances = pools.iter().filter(|pool| pool.containers() > 0 || pool.is_capped).map(|pool| Instances {
             spec: Arc::clone(&pool.spec),
             in_use: pool.containers(),
-            waiting: pool.parents.as_ref().map_or(0, |parents| parents.waiting),
+            waiting_parents: pool.parents.as_ref().map_or(0, |parents| parents.waiting_parents),
         });
         Self(instances.collect())
     }
@@ -49,7 +49,7 @@ impl InstanceLimiter {
     }
 
     pub fn are_all_waiting_parents(&self, pool: &PoolUsage) -> bool {
-        self.sharing_cap(pool).all(|other| other.waiting == other.in_use)
+        self.sharing_cap(pool).all(|other| other.waiting_parents == other.in_use)
     }
 
     fn sharing_cap<'a>(&'a self, pool: &'a PoolUsage) -> impl Iterator<Item = &'a Instances> {

@@ -29,16 +29,16 @@ pub fn worker_uptime_after(stopped: Duration) -> Duration {
 
 /// Whether `pool` is that of a function with long calls, one of which has a container already.
 pub(super) fn is_batch<C, W>(pool: &Pool<C, W>) -> bool {
-    let is_long = pool.history.run.is_none_or(|run| run >= LONG_CALL);
+    let is_long = pool.history.mean_run.is_none_or(|run| run >= LONG_CALL);
     pool.workload() == Workload::Function && is_long && pool.committed() > 0
 }
 
 /// What the last server of an app with traffic needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ServerClaim {
-    /// To exist.
+    /// The memory that the server needs to exist, even while it is paused.
     resident_bytes: u64,
-    /// To run, in addition. Servers take turns with this memory.
+    /// The additional memory that the server needs to run. Servers take turns with this memory.
     resume_bytes: u64,
 }
 
@@ -101,8 +101,8 @@ impl ServerReserve {
         Self { limit, serving_bytes: resident + resume, other_bytes, commands }
     }
 
-    /// Whether a task of the namespace of `worker` is next, and fits only without some of that namespace's workers. Those
-    /// of the task's own app stop first.
+    /// Whether a task of the namespace of `worker` is next, and fits only without some of that namespace's workers. The
+    /// workers of the task's own app stop first.
     pub fn is_task_blocked_by(&self, worker: &PoolId) -> bool {
         self.next_command().is_some_and(|next| {
             let task = &next.spec.id;
@@ -129,8 +129,9 @@ impl ServerReserve {
     fn fits_beside(&self, command: &PoolUsage, stay: impl Fn(&PoolUsage) -> bool) -> bool {
         let others = || self.commands.iter().filter(|pool| pool.containers() > 0 && stay(pool));
         let used: u64 = others().map(PoolUsage::open_ended_bytes).sum();
-        let largest_server = others().map(|pool| pool.server_bytes).fold(command.server_bytes, u64::max);
-        // Otherwise a small node could run no task at all, and workers could keep every release from running.
+        let largest_server = others().map(|pool| pool.app_server_bytes).fold(command.app_server_bytes, u64::max);
+        // A task that is the only one leaves a smaller reserve. Otherwise a small node could run no task at all, and
+        // workers could keep every release from running.
         let is_only_task = command.workload() == Workload::Task && others().all(|it| it.workload() == Workload::Worker);
         let reserve = match (is_only_task, used) {
             (true, 0) => 0,

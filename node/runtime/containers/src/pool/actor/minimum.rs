@@ -53,7 +53,7 @@ impl Pools {
         });
     }
 
-    /// How often the containers of the minimum of `id` have failed to start or to stay up, since one last did.
+    /// How often the containers of the minimum of `id` have failed to start or to stay up, since one last stayed up.
     #[doc(hidden)]
     pub fn minimum_failures(&self, id: &PoolId) -> u32 {
         self.inner.actors.with_pool(id, |pool| pool.minimum_failures).unwrap_or(0)
@@ -83,7 +83,7 @@ pub(super) struct Minimum {
     /// Nothing is started or initialized before this time.
     retry_at: Instant,
     next_check: Instant,
-    /// Since when each check has found an initialized container, and no failure.
+    /// The time since which each check has found an initialized container, and no failure.
     up_since: Option<Instant>,
 }
 
