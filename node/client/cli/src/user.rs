@@ -23,7 +23,7 @@ pub enum Command {
         /// Key to use, instead of a new random one
         #[arg(short = 'u', long = "auth", value_name = "UUID:KEY", value_parser = Credentials::parse)]
         credentials: Option<Credentials>,
-        /// Namespace to create [default: the subject's name]
+        /// Namespace to create or join [default: the subject's name]
         #[arg(short, long, value_name = "NAMESPACE")]
         namespace: Option<String>,
         /// Replace the key of an existing namespace
