@@ -55,7 +55,8 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(1);
 const MAX_CACHED_READ: usize = 64 << 10;
 
 /// Is notified of applied changes after their batch is written and before its replies are sent, so caches are current
-/// before a write is acknowledged. Called on a thread that may block, one call at a time per group.
+/// before a write is acknowledged. Each group makes one call at a time. A small batch makes it on the Raft runtime, so
+/// an observer should return quickly.
 pub trait Observer: Send + Sync + 'static {
     fn meta_applied(&self, changes: &[MetaChange]);
     fn shard_applied(&self, shard: ShardId, changes: &[ShardChange]);

@@ -10,10 +10,10 @@
 //!
 //! - A request is for a container, and reserves no work. If the pool's work is served or cancelled first, a start that
 //!   has not begun is cancelled.
-//! - An action has one place in the order, however much work it has, so a large backlog gains nothing over a single
-//!   call.
-//! - A request that a limiter holds delays nobody. A request that lacks memory is overtaken only by work that is
-//!   expected not to delay it.
+//! - An action has one place in the order, however much work it has, so a large backlog gets no more turns than a
+//!   single call.
+//! - A request that waits for anything but memory does not block the requests behind it. One that lacks memory is
+//!   overtaken only by work that is expected not to delay it, or that a container serves during its turn.
 //! - Memory is *committed* when a start is admitted, and *occupied* from the container's creation to the end of its
 //!   destruction. A start begins only when it fits in both [totals](crate::memory), so it never uses the memory of an
 //!   evicted container that still exists.

@@ -7,7 +7,8 @@
 //!
 //! Every node sends the leader [`Renew`](protocol::peer::lease::Renew) after each apply and every [`RENEW_EVERY`], or
 //! less often while its lease is unused. It sends one request at a time. The request asks for a lease, reports how far
-//! the node has applied, and serves as the heartbeat of its session.
+//! the node has applied, and serves as the heartbeat of its session. A node without peers needs none of this, and holds
+//! a permanent lease.
 //!
 //! # Invariants
 //!
@@ -20,7 +21,7 @@
 //!   most nine tenths of the time for which voters refuse candidates, counted from the sending of a heartbeat that a
 //!   quorum acknowledged. A leadership transfer bypasses the refusal, so it first waits for all leases to end.
 //! - A process that no longer tracks some leases, after a restart or a loss of leadership, waits until they must have
-//!   ended. Until then it does not vote, grant leases or acknowledge writes.
+//!   ended. Until then it does not vote in `meta`, grant leases or acknowledge writes.
 //!
 //! # Example
 //!

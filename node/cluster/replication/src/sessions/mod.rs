@@ -14,7 +14,7 @@
 //!
 //! - A node has at most one open session. Its incarnations only increase, so an ended session never opens again.
 //! - Only an ended session is fenced. From the fence onwards, the shard refuses to let that session, or an older one
-//!   of its node, accept, start or finish work. The fence does not stop code that is already running.
+//!   of its node, own new work, or start or finish any. The fence does not stop code that is already running.
 //! - Accepted work has at most one owner, and a shard grants its start to at most one session. Taking unstarted work
 //!   back increments its attempt number, which invalidates any `Start` that is still in flight.
 //! - Started work is never reassigned, because its code may have run. A retry is a new activation. The items of maps

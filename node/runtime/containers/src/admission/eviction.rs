@@ -74,7 +74,8 @@ pub(super) struct Victim {
 
 impl<C: Share, W, E> Admission<C, W, E> {
     /// Returns the lowest ranked containers that together are charged `deficit`, among those that `may_evict` allows.
-    /// Returns `None` if they are too few. The gate must be closed.
+    /// Returns `None` if they are too few.
+    /// The memory gate must be closed, so that the warm path cannot change the set of idle containers.
     pub(super) fn victims(
         &mut self,
         deficit: u64,
@@ -120,7 +121,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         });
     }
 
-    /// Evicts the container with the lowest rank, if `may_evict` allows that. The gate must be closed.
+    /// Evicts the container with the lowest rank, if `may_evict` allows that.
+    /// The memory gate must be closed, so that the warm path cannot change the set of idle containers.
     fn evict_lowest(&mut self, purpose: Purpose, may_evict: impl Fn(&Victim) -> bool) -> bool {
         let lowest = self.victims(1, purpose, |_| true).and_then(|mut victims| victims.pop());
         lowest.filter(may_evict).map(|victim| self.evict(&victim)).is_some()
@@ -165,7 +167,8 @@ impl<C: Share, W, E> Admission<C, W, E> {
         }
     }
 
-    /// Pauses the least recently used containers until `bytes` are expected to fit. The gate must be closed.
+    /// Pauses the least recently used containers until `bytes` are expected to fit.
+    /// The memory gate must be closed, so that the warm path cannot change the set of idle containers.
     pub(super) fn pause_for(&mut self, bytes: u64, purpose: Purpose) {
         while !self.node.memory.fits(bytes.saturating_sub(self.node.pausing_bytes))
             && let Some((last_used, handle)) = self.next_to_pause()

@@ -3,7 +3,8 @@
 //! 1. Destroy the containers of replaced and deleted versions.
 //! 2. Destroy prewarmed containers.
 //! 3. Pause idle containers, which lowers their charge.
-//! 4. Evict idle containers, beginning with the least valuable, unless a [wait costs less](super::wait_or_evict).
+//! 4. Evict unused containers, whether idle, paused or warming up, beginning with the least valuable, unless a
+//!    [wait costs less](super::wait_or_evict).
 //!
 //! Containers are also paused and removed when they expire, and on request.
 
@@ -39,8 +40,8 @@ pub(super) enum Shortage {
 }
 
 impl<C: Share, W, E> Admission<C, W, E> {
-    /// Makes `bytes` fit, for the request of the pool `requester` if there is one. Does nothing if all steps together would
-    /// free too little.
+    /// Makes `bytes` fit, for the request of the pool `requester` if there is one. Does nothing if all reclaimable
+    /// memory together is too little. A step that fails later does not undo the earlier ones.
     pub(super) fn make_room(
         &mut self,
         bytes: u64,

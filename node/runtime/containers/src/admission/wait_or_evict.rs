@@ -6,12 +6,14 @@
 //! - **The cost** is the sum of the victims' starts, each weighted by how soon the victim is likely to be called. It is at most
 //!   [`MAX_TURN`].
 //! - **The wait** is the time until the containers in use are expected to free enough memory. If the request has waited for
-//!   longer, that time counts instead, so a wrong estimate delays it by no more than the cost.
+//!   longer, that time counts instead. Even with a wrong estimate, it therefore evicts at the first check after its
+//!   wait has reached the cost.
 //!
 //! Memory that is taken from rarely used victims stays available to later calls. The waits of earlier requests
 //! therefore count too, and lasting demand gets its memory. A victim in *steady use* soon takes its memory back, so its
-//! eviction serves only one call, and only the time that this call has waited to spare it counts. A backlog that has a
-//! container leaves such victims alone, because it would evict them after each of their calls.
+//! eviction serves only one call, and only the time that this call has waited to spare it counts. A *backlog* is a
+//! pool in which no caller or child waits. If it has a container, it spares recently used last containers without a time
+//! limit, because it would otherwise evict them after each of their calls.
 //!
 //! # Example
 //!
@@ -96,8 +98,10 @@ impl Victim {
 impl<C: Share, W, E> Admission<C, W, E> {
     /// The containers that the pool `handle` evicts for the `deficit` of its request.
     ///
-    /// # Errors Returns [`Shortage::Deferred`] if the request waits to spare the victims, and [`Shortage::Held`] if all
-    /// possible victims together would free too little.
+    /// # Errors
+    /// Returns [`Shortage::Held`] if all possible victims together would free too little, and [`Shortage::Deferred`] if
+    /// the request waits to spare the victims. A backlog that has a container is deferred in both cases, provided that
+    /// running calls are expected to free enough.
     pub(super) fn wait_or_evict(
         &mut self,
         handle: PoolHandle,
@@ -153,7 +157,7 @@ impl<C: Share, W, E> Admission<C, W, E> {
 }
 
 impl<C, W, E> Resources<C, W, E> {
-    /// Ends the wait of `pool`. If that was for its only container, it counts towards later evictions.
+    /// Ends the wait of `pool`. If the pool has no other container, its wait counts towards later evictions.
     pub(super) fn note_admission(&mut self, pool: &mut Pool<C, W>) {
         pool.last_admission = Some(self.now);
         if let Some(since) = pool.defers_since.take().filter(|_| pool.committed() <= 1) {

@@ -1,4 +1,4 @@
-//! Feeds the admission policy with what it cannot see by itself: CPU use.
+//! Feeds the admission policy with what it cannot see by itself: CPU use, and the passing of time.
 
 use std::{
     sync::{Arc, Weak},

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 const STARTS_PER_TURN: u32 = 4;
 /// The measured start omits the eviction before it, which dominates for a fast runtime.
 const MIN_TURN: Duration = Duration::from_millis(250);
-/// No request waits longer than this to spare a container another start.
+/// The longest turn, and the highest cost that an eviction can have. Only a backlog that has a container waits longer
+/// than this to spare another container a start.
 pub(crate) const MAX_TURN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
