@@ -155,7 +155,7 @@ impl Apps {
 
     fn count_call(&self, target: &Target, served: &Served<'_>, usage: &Totals, now_ms: u64) {
         let start_ms = now_ms.saturating_sub(served.duration_ms());
-        self.0.context.meter.calls.update_app(&target.owner.namespace, &target.action, start_ms, |counts| {
+        self.0.context.meter.calls.update_app(&target.owner.namespace, &target.action, start_ms..now_ms, |counts| {
             counts.outcomes[usize::from(served.outcome().code())] += 1;
             counts.errors += usage.failures;
             counts.add_http_status(served.status);

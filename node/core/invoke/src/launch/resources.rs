@@ -34,7 +34,7 @@ impl ServerSampler {
             }
             total += used;
             let peak = server.peak_memory().await;
-            self.calls.update_app(&self.namespace, app, began_ms, |counts| {
+            self.calls.update_app(&self.namespace, app, began_ms..clock::unix_ms(), |counts| {
                 counts.cpu_us += used.as_micros() as u64;
                 peak.into_iter().for_each(|bytes| counts.add_memory_sample(bytes.div_ceil(1 << 20)));
             });

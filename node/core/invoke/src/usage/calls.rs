@@ -1,6 +1,6 @@
 //! Counts the calls that end on this node, and commits the [counts](protocol::call_stats) in batches.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use protocol::{
@@ -20,6 +20,7 @@ use whisp_entities::{
 use super::deleted_callees::is_deleted;
 use super::{
     batches::BatchSender,
+    count_start::{CountDecision, CountStart, HeldCall},
     direct_calls::{CalledAction, PendingDirectCalls},
     failed_call::FailedCall,
     node_series::NodeSeries,
@@ -47,6 +48,7 @@ pub(crate) struct CallMeter {
 struct PendingCalls {
     groups: Groups,
     generations: Generations,
+    start: CountStart,
     rows: Mutex<HashMap<CallKey, PendingSum<CallCounts>>>,
     direct: Mutex<PendingDirectCalls>,
     entities: Entities,
@@ -65,10 +67,11 @@ impl CallMeter {
         runtime: &Handle,
     ) -> Self {
         let series = NodeSeries::default();
-        let start = |sender| {
+        let start = |(shard, sender)| {
             let pending = Arc::new(PendingCalls {
                 groups: groups.clone(),
                 generations: generations.clone(),
+                start: CountStart::new(groups, shard),
                 rows: Mutex::default(),
                 direct: Mutex::default(),
                 entities: entities.clone(),
@@ -81,21 +84,21 @@ impl CallMeter {
             });
             pending
         };
-        let shards = senders.iter().map(start).collect();
+        let shards = groups.shards().zip(senders).map(start).collect();
         Self { groups: groups.clone(), generations: generations.clone(), runtime: runtime.clone(), shards, series }
     }
 
     /// Call it once for each activation that ends, whether or not its record is stored.
     pub fn count(&self, record: &Activation) {
         if let Some(key) = self.key_of_record(record) {
-            self.update(key, |counts| counts.add_record(record));
+            self.update(key, end_ms(record), |counts| counts.add_record(record));
         }
     }
 
     /// The CPU time is measured after the response, and so after the call was counted.
     pub fn add_cpu_time(&self, record: &Activation, lap: whisp_containers::cpu_meter::CpuLap) {
         if let Some(key) = self.key_of_record(record) {
-            self.update(key, |counts| {
+            self.update(key, end_ms(record), |counts| {
                 counts.cpu_samples += u64::from(lap.calls);
                 counts.cpu_us += lap.used.as_micros() as u64;
             });
@@ -106,15 +109,15 @@ impl CallMeter {
         CallKey::of(record).filter(|_| !was_ended_by_purge(&self.generations, record))
     }
 
-    /// Changes the counts of the requests to `app` that started at `start_ms`.
+    /// Changes the counts of the requests to `app` that ran during `period_ms`.
     pub fn update_app(
         &self,
         namespace: &EntityName,
         app: &ResolvedAction,
-        start_ms: u64,
+        period_ms: Range<u64>,
         change: impl FnOnce(&mut CallCounts),
     ) {
-        self.update(key_of(namespace, app, CallType::App, start_ms), change);
+        self.update(key_of(namespace, app, CallType::App, period_ms.start), period_ms.end, change);
     }
 
     /// Counts a direct call that got 503 for a lack of capacity, and so has no record.
@@ -124,7 +127,8 @@ impl CallMeter {
             ActionType::Sequence => CallType::Sequence,
             ActionType::Conductor => CallType::Composition,
         };
-        self.update(key_of(caller, action, call_type, clock::unix_ms()), |counts| counts.add_refusal(http_status));
+        let now_ms: u64 = clock::unix_ms();
+        self.update(key_of(caller, action, call_type, now_ms), now_ms, |counts| counts.add_refusal(http_status));
         let failure = FailedCall::new(&format!("HTTP 503, {cause}"), None);
         self.count_direct(CalledAction::new(caller, action), Some(failure));
     }
@@ -132,7 +136,8 @@ impl CallMeter {
     /// Counts a request for the web action `action` that got `status` before it became a call, if that is a refusal.
     pub fn count_refused_request(&self, owner: &EntityName, action: &ResolvedAction, status: u16) {
         if Refusals::STATUSES.contains(&status) && self.groups.has_level(Refusals::LEVEL) {
-            self.update(key_of(owner, action, CallType::Refusal, clock::unix_ms()), |row| Refusals::add(row, status));
+            let now_ms: u64 = clock::unix_ms();
+            self.update(key_of(owner, action, CallType::Refusal, now_ms), now_ms, |row| Refusals::add(row, status));
         }
     }
 
@@ -155,20 +160,21 @@ impl CallMeter {
         direct.add(&self.generations, action, failure);
     }
 
-    fn update(&self, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
+    fn update(&self, key: CallKey, end_ms: u64, change: impl FnOnce(&mut CallCounts)) {
         if !self.groups.has_level(LEVEL) {
             return;
         }
         let pending = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
-        let mut rows = pending.rows.lock();
-        if rows.is_empty() {
-            pending.added.notify_one();
-        } else if rows.len() >= MAX_PENDING_ROWS && !rows.contains_key(&key) {
-            let start_ms = Resolution::COARSEST.period_at(key.period.start_ms()).start_ms();
-            key = CallKey { period: Resolution::MINUTE.period_at(start_ms), ..key.other() };
+        match pending.start.decide(end_ms) {
+            CountDecision::Count => pending.update(key, change),
+            CountDecision::Skip => {}
+            CountDecision::Hold => {
+                let mut counts: PendingSum<CallCounts> = PendingSum::begin(&self.generations, &key.namespace);
+                change(&mut counts.value);
+                pending.start.hold(HeldCall { end_ms, key, counts });
+                pending.added.notify_one();
+            }
         }
-        let sum = rows.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
-        change(&mut sum.value);
     }
 
     /// Waits until `shard` has all calls that were counted before. Cancel safe.
@@ -191,7 +197,35 @@ fn key_of(caller: &EntityName, action: &ResolvedAction, call_type: CallType, sta
     }
 }
 
+fn end_ms(record: &Activation) -> u64 {
+    record.end_ms.unwrap_or(record.start_ms)
+}
+
 impl PendingCalls {
+    fn update(&self, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
+        let mut rows = self.rows.lock();
+        if rows.is_empty() {
+            self.added.notify_one();
+        } else if rows.len() >= MAX_PENDING_ROWS && !rows.contains_key(&key) {
+            let start_ms = Resolution::COARSEST.period_at(key.period.start_ms()).start_ms();
+            key = CallKey { period: Resolution::MINUTE.period_at(start_ms), ..key.other() };
+        }
+        let sum = rows.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
+        change(&mut sum.value);
+    }
+
+    async fn count_held_calls(&self) {
+        let Ok(calls) = self.start.release(&self.groups).await else {
+            // The next flush asks the shard again.
+            return self.added.notify_one();
+        };
+        for HeldCall { key, counts, .. } in calls {
+            if let Some(counts) = counts.unless_purged(&self.generations, &key.namespace) {
+                self.update(key, |sum| sum.add(counts));
+            }
+        }
+    }
+
     async fn run(&self) {
         loop {
             // Flush first, because a restarted loop may have consumed the notification.
@@ -221,6 +255,7 @@ impl PendingCalls {
     }
 
     async fn flush(&self, sender: &mut BatchSender) {
+        self.count_held_calls().await;
         let taken = std::mem::take(&mut *self.rows.lock());
         let mut rows = Vec::from_iter(taken);
         rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `meter` | adds the activations whose records are not stored; `apply` counts the others |
 //! | `calls` | counts every call for the statistics |
+//! | `count_start` | leaves out the calls that ended before their shard began to count |
 //! | `direct_calls` | sums the calls whose failure rate can open an incident |
 //! | `failed_call` | says why such a call has failed |
 //! | `node_series` | keeps those counts for this node's metrics |
@@ -14,6 +15,7 @@
 
 mod batches;
 mod calls;
+mod count_start;
 pub(crate) mod deleted_callees;
 mod direct_calls;
 mod failed_call;
