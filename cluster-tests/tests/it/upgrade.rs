@@ -1,4 +1,4 @@
-//! Upgrades. `level_1` to `level_6` open data that those releases wrote, and `slow` runs the previous release's binary.
+//! Upgrades. `level_1` to `level_7` open data that those releases wrote, and `slow` runs the previous release's binary.
 
 mod deployments;
 pub(crate) mod fixture;
@@ -9,6 +9,7 @@ pub(crate) mod level_3;
 mod level_4;
 mod level_5;
 mod level_6;
+mod level_7;
 mod load;
 mod maps;
 mod processes;

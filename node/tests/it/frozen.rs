@@ -1,9 +1,10 @@
-//! The public types that feature levels 5 and 6 store or send. Private ones are tested beside their code.
+//! The public types that feature levels 5 to 7 store or send. Private ones are tested beside their code.
 
 use protocol::{
     app::processes::AppProcesses,
     built::BuildRecord,
     command::{ShardOp, ShardReply},
+    delay::DelayedSelection,
     envelope::Input,
     incident::{
         IncidentKind, NoticeStatus,
@@ -15,7 +16,10 @@ use protocol::{
         run::MapWait,
         share::MapShare,
     },
-    peer::leader::{Found, Query},
+    peer::{
+        invoke::RunOutcome,
+        leader::{Found, Query},
+    },
     throttle::Counter,
 };
 use whisp_cluster::roster::Roster;
@@ -55,6 +59,24 @@ fn incidents_are_frozen() {
     assert_sample::<Vec<NoticeStatus>>("notice-statuses");
     assert_sample::<Vec<Query>>("incident-queries");
     assert_sample::<Vec<Found>>("incident-answers");
+}
+
+#[test]
+fn delayed_calls_are_frozen() {
+    assert_sample::<Vec<ShardOp>>("delay-ops");
+    assert_sample::<Vec<ShardReply>>("delay-replies");
+    assert_sample::<Query>("delayed-query");
+    assert_sample::<Vec<DelayedSelection>>("delayed-selections");
+    assert_sample::<Found>("delayed-answer");
+    assert_sample::<Input>("delayed-input");
+}
+
+#[test]
+fn the_other_variants_of_level_7_are_frozen() {
+    assert_sample::<ShardOp>("retire-series");
+    assert_sample::<Query>("attempt-query");
+    assert_sample::<Vec<IncidentKind>>("incident-kinds-7");
+    assert_sample::<RunOutcome>("recursion-outcome");
 }
 
 #[test]
