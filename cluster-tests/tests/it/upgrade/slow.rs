@@ -1,6 +1,7 @@
 //! Tests that run the binary of the previous release, which `./dev test --full` builds.
 
 mod built_apps;
+mod counted_calls;
 mod data_work;
 mod jobs;
 mod ordered_calls;

@@ -17,7 +17,7 @@ const IMAGE: &str = "import sys\ndef main(args):\n    return {'program': sys.exe
 /// Items are slow while the package says so, which makes the map outlast the upgrade.
 const ITEM: &str = "const main = ({ value, ms }) =>
     new Promise((resolve) => setTimeout(resolve, ms, { n: value, version: 1 }))";
-const INPUTS: u64 = 1500;
+pub const INPUTS: u64 = 1500;
 const HALF: &str = "function main({ value }) { if (value % 2) throw new Error('odd'); return { half: value / 2 } }";
 /// Leaves processor time for the restarts.
 const CALL_INTERVAL: Duration = Duration::from_millis(50);
@@ -132,11 +132,11 @@ fn deploy_image(node: &TestNode) {
     node.api().put("/actions/image", &action).expect(200);
 }
 
-fn set_item_time(api: &Api, ms: u32) {
+pub fn set_item_time(api: &Api, ms: u32) {
     api.put("/packages/batch?overwrite=true", &json!({ "parameters": [{ "key": "ms", "value": ms }] })).expect(200);
 }
 
-fn start_map(api: &Api) -> String {
+pub fn start_map(api: &Api) -> String {
     set_item_time(api, 1000);
     api.put_action("batch/item", "nodejs:20", ITEM, ActionOptions::default());
     let inputs: Vec<u64> = (0..INPUTS).collect();
