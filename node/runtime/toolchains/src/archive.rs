@@ -49,8 +49,6 @@ impl<R: Read> Read for Zstd<R> {
             } else if self.source.fill_buf()?.is_empty() {
                 return Ok(0);
             } else {
-                // A reused decoder refuses the 128 MB window of the highest compression level.
-                self.frame = FrameDecoder::new();
                 self.frame.init(&mut self.source).map_err(io::Error::other)?;
             }
         }
