@@ -195,7 +195,9 @@ fn process_time(pid: i32) -> Option<Duration> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is valid for writing.
     let status = unsafe { libc::clock_gettime(clock, &raw mut time) };
-    (status == 0).then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+    // libfaketime can shift this clock below zero.
+    let seconds: u64 = time.tv_sec.try_into().ok()?;
+    (status == 0).then(|| Duration::new(seconds, time.tv_nsec as u32))
 }
 
 #[cfg(test)]
