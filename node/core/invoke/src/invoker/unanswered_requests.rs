@@ -81,6 +81,11 @@ impl UnansweredRequests {
 mod tests {
     use super::*;
 
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<FindUnansweredRequest>();
+    }
+
     fn request(namespace: &str, number: usize) -> FindUnansweredRequest {
         FindUnansweredRequest { namespace: EntityName::new(namespace).unwrap(), request_id: number.to_string() }
     }

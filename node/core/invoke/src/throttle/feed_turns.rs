@@ -230,3 +230,15 @@ impl NamespaceShares {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<TurnCall>();
+        whisp_testkit::frozen::assert_sample::<Step>("turn-committed");
+        whisp_testkit::frozen::assert_sample::<Vec<TurnAnswer>>("turn-answers");
+    }
+}

@@ -249,6 +249,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<ReportExcesses>();
+    }
+
+    #[test]
     fn the_share_shrinks_with_the_free_space_to_a_quarter_of_the_margin() {
         let at = |free_bytes| {
             let room = Room { free_bytes, margin_bytes: 256, state_bytes: 1024 };
