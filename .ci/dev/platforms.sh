@@ -41,7 +41,7 @@ platform_phases() {
 }
 
 # Clippy links nothing, so it needs no C compiler for the target. The build scripts that only compile C are skipped, and
-# those of OpenSSL, RocksDB and libFuzzer use this machine's compilers and headers.
+# those of OpenSSL, RocksDB, libFuzzer and tree-sitter use this machine's compilers and headers.
 lint_for_target() { # TARGET CARGO_ARGUMENT...
   local library ring skipped=()
   require_rust_component clippy clippy
@@ -53,5 +53,7 @@ lint_for_target() { # TARGET CARGO_ARGUMENT...
   done
   export "CC_${1//-/_}=gcc" "CXX_${1//-/_}=g++"
   export "PKG_CONFIG_ALLOW_CROSS_${1//-/_}=1" "BINDGEN_EXTRA_CLANG_ARGS_${1//-/_}=-ffreestanding"
+  # gcc refuses the options that the crate cc passes for macOS.
+  [[ $1 != *-apple-* ]] || local -x CRATE_CC_NO_DEFAULTS=1
   run_cargo clippy "${@:2}" --target "$1" "${skipped[@]}" -- -D warnings
 }
