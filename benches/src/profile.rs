@@ -28,8 +28,16 @@ const MIN_GROUP_PERCENT: f64 = 3.0;
 #[derive(Debug)]
 pub struct Profiler {
     folder: PathBuf,
-    /// The titles and files of profiles that have not been read yet.
-    recorded: RefCell<Vec<(String, PathBuf)>>,
+    /// The profiles that have not been read yet.
+    recorded: RefCell<Vec<Recording>>,
+}
+
+/// Samples of the whole machine, of which those of `pids` make a profile.
+#[derive(Debug)]
+struct Recording {
+    title: String,
+    data: PathBuf,
+    pids: Vec<String>,
 }
 
 impl Profiler {
@@ -56,15 +64,16 @@ impl Profiler {
         let log = self.folder.join("perf.log");
         // An earlier run's profile must not pass for this one.
         File::create(&data).with_context(|| format!("cannot write {}", data.display()))?;
-        let pids: Vec<String> = process::with_descendants(nodes)?.iter().map(u32::to_string).collect();
+        // perf can crash if a thread ends while it attaches to processes, so it samples all of them.
         let mut command = Command::new("perf");
-        command.args(["record", "--no-buildid", "--no-bpf-event"]).args(SAMPLING).args(["--pid", &pids.join(",")]);
+        command.args(["record", "--no-buildid", "--no-bpf-event"]).args(SAMPLING).arg("--all-cpus");
         command.arg("--output").arg(&data).stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
         let mut perf = Owned::spawn(&mut command, Signal::TERM).context("cannot start perf")?;
         load.await?;
         perf.end(STOP_TIMEOUT);
         ensure!(fs::metadata(&data)?.len() > 0, "perf recorded nothing: {}", fs::read_to_string(log)?);
-        self.recorded.borrow_mut().push((title, data));
+        let pids: Vec<String> = process::with_descendants(nodes)?.iter().map(u32::to_string).collect();
+        self.recorded.borrow_mut().push(Recording { title, data, pids });
         Ok(())
     }
 
@@ -76,9 +85,10 @@ impl Profiler {
     /// # Errors
     /// If a profile has no samples.
     pub fn take_profiles(&self) -> anyhow::Result<Vec<Profile>> {
-        let read = |(title, data): (String, PathBuf)| {
+        let read = |Recording { title, data, pids }: Recording| {
             let mut command = Command::new("perf");
             command.args(["report", "--stdio", "--quiet", "--fields", "sample,comm,sym", "--sort", "comm,sym"]);
+            command.args(["--pid", &pids.join(",")]);
             let report = command.args(["--field-separator", "\t", "--input"]).arg(&data).output()?;
             let groups = parse(&String::from_utf8_lossy(&report.stdout));
             ensure!(!groups.is_empty(), "no samples for {title}: {}", String::from_utf8_lossy(&report.stderr));
