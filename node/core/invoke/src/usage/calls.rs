@@ -215,11 +215,7 @@ impl PendingCalls {
     }
 
     async fn count_held_calls(&self) {
-        let Ok(calls) = self.start.release(&self.groups).await else {
-            // The next flush asks the shard again.
-            return self.added.notify_one();
-        };
-        for HeldCall { key, counts, .. } in calls {
+        for HeldCall { key, counts, .. } in self.start.release(&self.groups).await {
             if let Some(counts) = counts.unless_purged(&self.generations, &key.namespace) {
                 self.update(key, |sum| sum.add(counts));
             }

@@ -4,7 +4,7 @@
 //! before that time, and counts for the others. Nodes learn of the level earlier, because finalizing raises `meta` first.
 //! A node therefore holds its calls back until it knows the shard's time, and then counts only those that ended since.
 
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Duration};
 
 use parking_lot::Mutex;
 use protocol::{
@@ -17,6 +17,8 @@ use whisp_cluster::raft::{Groups, ProposeError};
 
 use super::pending::PendingSum;
 
+const LOG_TARGET: &str = "node::usage::meter";
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Beyond this many held calls, a call is counted at once. It counts twice if it ended before the shard's time.
 const MAX_HELD_CALLS: usize = 20_000;
 /// What a shard below the level of counts reports as its time.
@@ -63,19 +65,26 @@ impl CountStart {
         self.held.lock().push(call);
     }
 
-    /// Returns the held calls that ended since the shard's time, and forgets the others.
-    ///
-    /// # Errors
-    /// If the shard does not answer. The calls then stay held.
-    pub async fn release(&self, groups: &Groups) -> Result<Vec<HeldCall>, ProposeError> {
-        let Some(key) = self.held.lock().first().map(|call| call.key.clone()) else { return Ok(Vec::new()) };
-        let since_ms: u64 = match self.since_ms.get() {
-            Some(since_ms) => *since_ms,
-            None => self.learn(groups, &key).await?,
+    /// Returns the held calls that ended since the shard's time, and forgets the others. Like a commit of counts, it
+    /// waits for a shard without a leader, so that a stopping node loses no call during an election.
+    pub async fn release(&self, groups: &Groups) -> Vec<HeldCall> {
+        let Some(key) = self.held.lock().first().map(|call| call.key.clone()) else { return Vec::new() };
+        let since_ms: u64 = loop {
+            if let Some(since_ms) = self.since_ms.get() {
+                break *since_ms;
+            }
+            match self.learn(groups, &key).await {
+                Ok(since_ms) => break since_ms,
+                Err(ProposeError::Fatal(error)) => {
+                    tracing::error!(target: LOG_TARGET, shard = %self.shard, error, "failed to read when the counts began");
+                    break 0;
+                }
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+            }
         };
         let mut calls: Vec<HeldCall> = std::mem::take(&mut *self.held.lock());
         calls.retain(|call| call.end_ms >= since_ms);
-        Ok(calls)
+        calls
     }
 
     async fn learn(&self, groups: &Groups, key: &CallKey) -> Result<u64, ProposeError> {
