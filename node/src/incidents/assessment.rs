@@ -44,7 +44,7 @@ impl IncidentSources {
             (IncidentKind::Worker, Some(app)) => Some(self.apps.assess_workers(&app).await?),
             (IncidentKind::Rule, Some(rule)) => Some(rules::assess(&self.entities, rule).await?),
             (IncidentKind::Calls, Some(action)) => self.calls(key, &action).await?,
-            (IncidentKind::MinWarm, Some(action)) => Some(self.min_warm.assess(&action).await?),
+            (IncidentKind::MinWarm, Some(action)) => self.min_warm.assess(&action).await?,
             (_, None) => None,
         };
         Ok(Vec::from_iter(finding))

@@ -124,6 +124,36 @@ fn a_minimum_that_keeps_crashing_backs_off_and_is_an_incident_until_it_is_remove
     wait::until(TIMEOUT, "the end of the incident", || incidents() == json!([]));
 }
 
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_incident_of_a_minimum_outlasts_a_restart_and_ends_when_a_container_has_stayed_up() {
+        let mut node = TestNode::start(program(), options("1GB"));
+        let put = |node: &TestNode, top_level: &str| {
+            let code = format!("import os, threading\n{top_level}\ndef main(args): return {{}}");
+            let annotations = json!([{ "key": "min-warm", "value": 1 }]);
+            let action = json!({ "exec": { "kind": PYTHON, "code": code }, "annotations": annotations });
+            node.api().put("/actions/warm?overwrite=true", &action).expect(200);
+        };
+        let incidents = |node: &TestNode| node.api().get("/incidents").expect(200);
+        let third_failures = |node: &TestNode| node.log().matches("retry_in=4").count();
+        // Three such failures take longer than the interval at which the node reviews its open incidents.
+        put(&node, "threading.Timer(7, lambda: os._exit(3)).start()");
+        wait::until(TIMEOUT, "the incident", || incidents(&node)[0]["kind"] == "min-warm");
+        let since = incidents(&node)[0]["since"].clone();
+
+        node.stop();
+        node.start_again();
+        let before = third_failures(&node);
+        wait::until(TIMEOUT, "three more failures", || third_failures(&node) > before);
+        assert_eq!(incidents(&node)[0]["since"], since);
+
+        put(&node, "");
+        wait::until(TIMEOUT, "the end of the incident", || incidents(&node) == json!([]));
+    }
+}
+
 mod cluster {
     use super::*;
 

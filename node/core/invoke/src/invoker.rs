@@ -173,8 +173,7 @@ struct Inner {
     workers: Arc<Workers>,
     streams: Arc<OpenStreams>,
     warming_candidates: Arc<WarmingCandidates>,
-    /// The functions whose `min-warm` containers keep failing on this node.
-    failing_minimums: parking_lot::Mutex<Vec<protocol::FullyQualifiedName>>,
+    minimum_states: parking_lot::Mutex<min_warm::MinimumStates>,
     running_logs: RunningLogs,
     new_responder: Option<NewResponder>,
 }
@@ -247,7 +246,7 @@ impl Invoker {
             workers,
             streams,
             warming_candidates: Arc::default(),
-            failing_minimums: parking_lot::Mutex::default(),
+            minimum_states: parking_lot::Mutex::default(),
             running_logs: RunningLogs::default(),
             new_responder,
         })))

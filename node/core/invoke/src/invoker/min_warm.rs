@@ -13,6 +13,7 @@ use std::{
 };
 
 pub use health::MinWarmHealth;
+pub(super) use health::MinimumStates;
 use index::Index;
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},

@@ -63,6 +63,8 @@ pub(crate) struct Pool<C, W> {
     pub idle_exits: usize,
     /// How often the containers of the minimum have failed to start or to stay up, since one last stayed up.
     pub minimum_failures: u32,
+    /// A container of the minimum has stayed up since the last failure.
+    pub is_minimum_stable: bool,
     /// The pool's containers are never paused.
     pub is_always_on: bool,
     /// The pool's version has been replaced or deleted.
@@ -105,6 +107,7 @@ impl<C, W> Pool<C, W> {
             minimum: 0,
             idle_exits: 0,
             minimum_failures: 0,
+            is_minimum_stable: false,
             is_always_on: false,
             is_obsolete: false,
             retired: Retired::default(),

@@ -59,6 +59,12 @@ impl Pools {
         self.inner.actors.with_pool(id, |pool| pool.minimum_failures).unwrap_or(0)
     }
 
+    /// Whether a container of the minimum of `id` has stayed up since the last failure. It is false for a new pool.
+    #[doc(hidden)]
+    pub fn is_minimum_stable(&self, id: &PoolId) -> bool {
+        self.inner.actors.with_pool(id, |pool| pool.is_minimum_stable).unwrap_or(false)
+    }
+
     /// The containers of `id` that are initializing, initialized or in use.
     #[doc(hidden)]
     pub fn warm_count(&self, id: &PoolId) -> usize {
@@ -105,7 +111,7 @@ impl Handler<KeepWarm> for ActionActor {
         if count == 0
             && let Some(mut pool) = self.queue.pool(&id)
         {
-            (pool.idle_exits, pool.minimum_failures) = (0, 0);
+            (pool.idle_exits, pool.minimum_failures, pool.is_minimum_stable) = (0, 0, false);
         }
         if count > 0 {
             self.minimums.insert(id, Minimum { initializer, backoff, retry_at, next_check: now, up_since: None });
@@ -145,6 +151,7 @@ impl ActionActor {
         if is_stable {
             minimum.backoff.reset();
             pool.minimum_failures = 0;
+            pool.is_minimum_stable = true;
         }
         let has_exited = std::mem::take(&mut pool.idle_exits) > 0;
         let is_up = !has_exited && (pool.containers.busy() > 0 || pool.unused().any(Idle::has_code));
@@ -202,6 +209,7 @@ impl ActionActor {
         (minimum.retry_at, minimum.up_since) = (now + delay, None);
         if let Some(mut pool) = self.queue.pool(id) {
             pool.minimum_failures += 1;
+            pool.is_minimum_stable = false;
         }
     }
 }
