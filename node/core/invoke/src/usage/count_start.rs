@@ -75,11 +75,11 @@ impl CountStart {
             }
             match self.learn(groups, &key).await {
                 Ok(since_ms) => break since_ms,
-                Err(ProposeError::Fatal(error)) => {
-                    tracing::error!(target: LOG_TARGET, shard = %self.shard, error, "failed to read when the counts began");
+                Err(error) if error.may_pass() => tokio::time::sleep(RETRY_DELAY).await,
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, shard = %self.shard, %error, "failed to read when the counts began");
                     break 0;
                 }
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         };
         let mut calls: Vec<HeldCall> = std::mem::take(&mut *self.held.lock());
