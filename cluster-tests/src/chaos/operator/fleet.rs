@@ -15,9 +15,10 @@ use serde_json::{Value, json};
 
 use super::{
     DEADLINE, Plan, items,
+    ledger::send,
     server::{NodeRole, Role, Server, Settings},
 };
-use crate::{cluster::TOKEN, layout::Layout};
+use crate::{client::Api, cluster::TOKEN, layout::Layout};
 
 pub(super) const ZONES: [&str; 3] = ["a", "b", "c"];
 /// Most polls start a process for each node.
@@ -61,16 +62,12 @@ impl Fleet {
     /// Starts a single node on data of the previous release.
     pub fn found(&mut self, plan: &Plan) -> Result<()> {
         self.servers[0].configure(TOKEN, &[]);
-        match &plan.previous {
-            Some(previous) => {
-                let founder = &mut self.servers[0].node;
-                founder.set_program(previous.clone());
-                founder.start_again();
-                founder.stop();
-                founder.set_program(plan.program.clone());
-            }
-            None => self.restore_fixture()?,
-        }
+        let Some(previous) = &plan.previous else { return self.found_on_fixture() };
+        let founder = &mut self.servers[0].node;
+        founder.set_program(previous.clone());
+        founder.start_again();
+        founder.stop();
+        founder.set_program(plan.program.clone());
         self.start_founder()
     }
 
@@ -88,14 +85,18 @@ impl Fleet {
         Ok(())
     }
 
-    fn restore_fixture(&self) -> Result<()> {
+    fn found_on_fixture(&mut self) -> Result<()> {
         let fixture = format!("{}/fixtures/level-{}.zip", env!("CARGO_MANIFEST_DIR"), FeatureLevel::NEWEST.0 - 1);
         let folder = tempfile::tempdir()?;
         zip::ZipArchive::new(File::open(&fixture).context(fixture)?)?.extract(folder.path())?;
         self.servers[0].command(&["cluster", "restore", &folder.path().join("backup").to_string_lossy()])?;
-        // The fixture's unfinished work runs until this file exists, and would hold up every drain.
-        for server in &self.servers {
-            fs::write(server.node.data_dir().with_file_name("gate"), "")?;
+        self.start_founder()?;
+
+        // The fixture's queued calls need a tag that no node has, so the status would report them throughout.
+        let expected: Value = serde_json::from_slice(&fs::read(folder.path().join("expected.json"))?)?;
+        let api = Api::new(self.servers[0].node.address(), expected["key"].as_str().context("the fixture has no key")?);
+        for id in items(&expected["queued"]).iter().filter_map(Value::as_str) {
+            send(&api, "POST", &format!("/activations/{id}/cancel"), &json!({}))?;
         }
         Ok(())
     }
