@@ -125,14 +125,23 @@ mod slow {
     }
 
     #[test]
-    fn a_slow_disk_is_named_with_the_remedy() {
+    fn one_slow_disk_needs_a_repair_and_three_need_other_timers() {
         let disks = SlowDisks::build();
         let cluster = Cluster::start_like(program(), 3, disks.preload(with_config(FAST)));
         disks.set(&cluster.nodes[2], Duration::from_millis(120));
         let action = json!({ "exec": { "kind": "nodejs:20", "code": "x" } });
         let write = || drop(cluster.nodes[0].api().put("/actions/work?overwrite=true", &action));
-        let parts =
-            ["an fsync on node n3 takes", "`profile = \"default\"` on all nodes, and restart them one at a time"];
+        let status = wait::eventually(TIMEOUT, "the advice to repair the disk", || {
+            write();
+            let status = cluster.nodes[0].command(&["status"]);
+            let is_named = status.contains("n3 has a disk that is too slow");
+            let has_only_repair = status.contains("repair or replace its disk") && !status.contains("on all nodes");
+            if is_named && has_only_repair { Ok(status) } else { Err(status) }
+        });
+        assert!(!status.contains("n2 has a disk"), "{status}");
+
+        cluster.nodes[..2].iter().for_each(|node| disks.set(node, Duration::from_millis(120)));
+        let parts = ["an fsync on node n", "`profile = \"default\"` on all nodes, and restart them one at a time"];
         wait_for_warning(&cluster.nodes[0], &parts, write);
     }
 
