@@ -7,6 +7,7 @@ mod figures;
 mod measurements;
 
 use std::{
+    fmt::{self, Display, Formatter},
     fs,
     path::{Path, PathBuf},
 };
@@ -15,7 +16,7 @@ use anyhow::Context;
 
 use self::{
     figures::{Figure, TABLES},
-    measurements::{Measurements, Quantity},
+    measurements::{Measurements, Quantity, p99_key},
 };
 use crate::{
     canvas::{AXIS, BAR_WIDTH, BLUE, Canvas, GREY, LINE},
@@ -29,9 +30,25 @@ const END: &str = "<!-- end -->";
 struct MeasuredFigure {
     label: &'static str,
     benchmark: &'static str,
-    whisp: Quantity,
+    whisp: TableCell,
     /// The peer's name and value.
-    peer: Option<(String, Quantity)>,
+    peer: Option<(String, TableCell)>,
+}
+
+/// One system's value of a figure.
+struct TableCell {
+    quantity: Quantity,
+    /// A rate of calls comes with their p99 latency.
+    p99: Option<Quantity>,
+}
+
+impl Display for TableCell {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match &self.p99 {
+            Some(p99) => write!(f, "{} (p99 {p99})", self.quantity),
+            None => write!(f, "{}", self.quantity),
+        }
+    }
 }
 
 /// Rewrites `page` and the plots beside it. If several `reports` have a benchmark, the last one counts.
@@ -60,10 +77,15 @@ pub fn rewrite(page: &Path, reports: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 fn measure(figure: &Figure, measurements: &Measurements) -> anyhow::Result<MeasuredFigure> {
-    let (whisp, _) = measurements.find(figure.benchmark, figure.key)?;
+    let find = |key: &str| {
+        let (quantity, version) = measurements.find(figure.benchmark, key)?;
+        let p99 = p99_key(key).map(|key| measurements.find(figure.benchmark, &key)).transpose()?;
+        anyhow::Ok((TableCell { quantity, p99: p99.map(|(p99, _)| p99) }, version))
+    };
+    let (whisp, _) = find(figure.key)?;
     let peer = figure.peer.map(|(name, key)| {
-        let (value, version) = measurements.find(figure.benchmark, key)?;
-        anyhow::Ok((name.replace('*', version), value))
+        let (cell, version) = find(key)?;
+        anyhow::Ok((name.replace('*', version), cell))
     });
     Ok(MeasuredFigure { label: figure.label, benchmark: figure.benchmark, whisp, peer: peer.transpose()? })
 }
@@ -92,7 +114,7 @@ fn render_table(figures: &[MeasuredFigure]) -> String {
     for MeasuredFigure { label, benchmark, whisp, peer } in figures {
         let comparison = peer.as_ref().map_or_else(
             || "|".to_owned(),
-            |(name, value)| format!("{name}: {value} | {}×", number(whisp.value / value.value)),
+            |(name, cell)| format!("{name}: {cell} | {}×", number(whisp.quantity.value / cell.quantity.value)),
         );
         lines.push(format!("| {label} | {whisp} | {comparison} | `{benchmark}` |"));
     }
@@ -101,15 +123,15 @@ fn render_table(figures: &[MeasuredFigure]) -> String {
 
 /// All bars have one linear scale, so the figures must have one unit.
 fn render_plot(title: &str, figures: &[MeasuredFigure]) -> String {
-    let peers = figures.iter().filter_map(|figure| figure.peer.as_ref().map(|(_, value)| value));
+    let peers = figures.iter().filter_map(|figure| figure.peer.as_ref().map(|(_, cell)| cell));
     let values = figures.iter().map(|figure| &figure.whisp).chain(peers);
-    let largest = values.map(|quantity| quantity.value).fold(0.0, f64::max);
+    let largest = values.map(|cell| cell.quantity.value).fold(0.0, f64::max);
     let mut canvas = Canvas::new();
     canvas.heading(title);
     for figure in figures {
         canvas.label(figure.label);
-        let peer = figure.peer.iter().map(|(name, value)| (name.as_str(), value, GREY));
-        for (name, quantity, colour) in [("Whisp", &figure.whisp, BLUE)].into_iter().chain(peer) {
+        let peer = figure.peer.iter().map(|(name, cell)| (name.as_str(), &cell.quantity, GREY));
+        for (name, quantity, colour) in [("Whisp", &figure.whisp.quantity, BLUE)].into_iter().chain(peer) {
             let end = AXIS + BAR_WIDTH * quantity.value / largest;
             canvas.bar(AXIS, end, colour);
             canvas.text(end + 6.0, "", &format!("{name}: {quantity}"));
@@ -128,7 +150,7 @@ mod tests {
 
     const PAGE: &str = include_str!("../../docs/reference/performance.md");
 
-    /// A report in which each of Whisp's figures is 1.5 ms, and each peer's is 3 ms.
+    /// A report in which each of Whisp's figures is 1.5 ms, and each peer's is 3 ms. Each p99 is ten times its figure.
     fn report() -> Value {
         let mut sections: Vec<Value> = Vec::new();
         for figure in TABLES.iter().flat_map(|table| table.figures) {
@@ -138,9 +160,12 @@ mod tests {
             let section = sections.iter_mut().find(|section| section["name"] == figure.benchmark).unwrap();
             let facts = section["facts"].as_array_mut().unwrap();
             for (key, value) in [(figure.key, 1.5)].into_iter().chain(figure.peer.map(|(_, key)| (key, 3.0))) {
-                let what = key.replace('*', "9.9");
-                if !facts.iter().any(|fact| fact["what"] == what) {
-                    facts.push(json!({ "what": what, "value": value, "unit": "ms" }));
+                let key = key.replace('*', "9.9");
+                let p99 = p99_key(&key).map(|key| (key, 10.0 * value));
+                for (what, value) in [(key, value)].into_iter().chain(p99) {
+                    if !facts.iter().any(|fact| fact["what"] == what) {
+                        facts.push(json!({ "what": what, "value": value, "unit": "ms" }));
+                    }
                 }
             }
         }
@@ -163,6 +188,11 @@ mod tests {
         let (outcome, page) = rewritten(&report());
         outcome.unwrap();
         assert!(page.contains("| 1.50 ms | workerd 9.9: 3.00 ms | 0.50× | `warm` |"), "{page}");
+        for benchmark in ["warm", "durable", "ingress", "scaling", "cluster", "full-node"] {
+            let end = format!(": 3.00 ms (p99 30.0 ms) | 0.50× | `{benchmark}` |");
+            let has_both_p99 = |line: &str| line.contains("| 1.50 ms (p99 15.0 ms) |") && line.ends_with(&end);
+            assert!(page.lines().any(has_both_p99), "{benchmark}: {page}");
+        }
         let prose = |page: &str| -> Vec<String> {
             let is_generated = |line: &&str| line.starts_with('|') || line.starts_with("The machine has");
             page.lines().filter(|line| !is_generated(line)).map(str::to_owned).collect()

@@ -42,7 +42,7 @@ publish() {
   ((EUID == 0)) || fail "bench publish needs root to create network namespaces"
   local reports=$root/target/published
   mkdir -p "$reports"
-  ./dev bench warm durable cold image wake density app-density memory scaling cluster idle deploy forks \
+  ./dev bench warm durable cold image wake density app-density memory scaling cluster idle deploy forks full-node \
     --json "$reports/bench.json"
   # With `map`, the benchmarks run in a network namespace. It has no firewall rules, which would slow down nginx.
   ./dev bench ingress map --json "$reports/isolated.json"

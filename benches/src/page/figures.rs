@@ -33,6 +33,7 @@ pub(super) const TABLES: &[Table] = &[
     Table { name: "starts", plot: Some("Time to the first response (lower is better)"), figures: STARTS },
     Table { name: "large", plot: None, figures: LARGE_CODE },
     Table { name: "resources", plot: None, figures: RESOURCES },
+    Table { name: "full-node", plot: None, figures: FULL_NODE },
     Table { name: "cluster", plot: None, figures: CLUSTER },
     Table { name: "faults", plot: None, figures: FAULTS },
 ];
@@ -87,6 +88,18 @@ const RESOURCES: &[Figure] = &[
     figure("Memory of an empty node", "memory", "empty, resident"),
     figure("Memory of a node that stores 100,000 functions", "memory", "with * actions stored, resident"),
     figure("Small Node.js apps, of 60, that stay warm in 2 GB", "app-density", "60 in 2GB, apps that stay warm"),
+];
+
+const FULL_NODE: &[Figure] = &[
+    figure("Ten functions in 1 GB, 8 clients", "full-node", "whisp, ten functions, 8 clients: goodput")
+        .beside("3 clients", "whisp, ten functions, 3 clients: goodput"),
+    figure("Sixty functions in 1 GB, 8 clients", "full-node", "whisp, Zipf, 8 clients: goodput")
+        .beside("2 clients", "whisp, Zipf, 2 clients: goodput"),
+    figure("Cold calls of the sixty functions", "full-node", "whisp, Zipf, 8 clients: cold calls")
+        .beside("2 clients", "whisp, Zipf, 2 clients: cold calls"),
+    figure("Three functions in 512 MB, 24 clients", "full-node", "whisp, three functions: goodput"),
+    figure("Cold calls of the three functions", "full-node", "whisp, three functions: cold calls"),
+    figure("Slowest call beside another namespace's endless recursion", "full-node", "whisp, a recursion: slowest *"),
 ];
 
 const CLUSTER: &[Figure] = &[

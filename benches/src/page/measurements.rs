@@ -1,6 +1,7 @@
 //! The numbers of saved reports, by benchmark and key.
 //!
-//! The key of a fact or a budget is its text. A row has the keys `SYSTEM | LOAD | rate` and `SYSTEM | LOAD | p50`.
+//! The key of a fact or a budget is its text. A row has the keys `SYSTEM | LOAD | rate`, `SYSTEM | LOAD | p50` and
+//! `SYSTEM | LOAD | p99`.
 
 use std::{
     collections::BTreeMap,
@@ -51,6 +52,7 @@ struct SavedSection {
 struct SavedRow {
     #[serde(flatten)]
     row: saved::Row,
+    p99_us: Option<f64>,
     failures: u64,
 }
 
@@ -92,6 +94,12 @@ impl Measurements {
     }
 }
 
+/// The key of the p99 latency that was measured together with the rate `key`. `None` if `key` names no rate of calls.
+pub(super) fn p99_key(key: &str) -> Option<String> {
+    let subject = ["rate", "goodput"].into_iter().find_map(|name| key.strip_suffix(name))?;
+    Some(format!("{subject}p99"))
+}
+
 /// The part of `key` that the `*` of `pattern` stands for, or an empty text if it has none. `None` if they do not match.
 fn wildcard<'k>(pattern: &str, key: &'k str) -> Option<&'k str> {
     match pattern.split_once('*') {
@@ -104,8 +112,10 @@ impl SavedSection {
     /// Omits the rows with failed calls, whose rates and times would mislead.
     fn into_quantities(self) -> BTreeMap<String, Quantity> {
         let mut quantities = BTreeMap::new();
-        for SavedRow { row, .. } in self.rows.into_iter().filter(|row| row.failures == 0) {
-            for (name, value, unit) in [("rate", row.per_second, "/s"), ("p50", row.p50_us, MICROSECONDS)] {
+        for SavedRow { row, p99_us, .. } in self.rows.into_iter().filter(|row| row.failures == 0) {
+            let columns =
+                [("rate", row.per_second, "/s"), ("p50", row.p50_us, MICROSECONDS), ("p99", p99_us, MICROSECONDS)];
+            for (name, value, unit) in columns {
                 let key = format!("{} | {} | {name}", row.system, row.load);
                 quantities.extend(value.map(|value| (key, Quantity::new(value, unit))));
             }
@@ -149,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_key_finds_one_measurement_without_failures() {
-        let row = |system, failures| json!({ "system": system, "load": "1 client", "per_second": 12_345, "p50_us": 81.0, "failures": failures });
+        let row = |system, failures| json!({ "system": system, "load": "1 client", "per_second": 12_345, "p50_us": 81.0, "p99_us": 2500.0, "failures": failures });
         let section = json!({
             "name": "warm",
             "rows": [row("peer 1.2", 0), row("peer 1.3", 0), row("whisp", 1)],
@@ -164,6 +174,7 @@ mod tests {
         };
         assert_eq!(find("peer *.2 | 1 client | rate"), "12,345/s 1");
         assert_eq!(find("peer 1.3 | 1 client | p50"), "81.0 µs ");
+        assert_eq!(find("peer 1.3 | 1 client | p99"), "2.50 ms ");
         assert_eq!(find("ready"), "1.25 s ");
         assert!(find("peer * | 1 client | rate").contains("several"));
         assert!(find("whisp | 1 client | rate").contains("calls failed"));
