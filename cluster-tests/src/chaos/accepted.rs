@@ -10,6 +10,7 @@ use std::{
 };
 
 use serde_json::Value;
+use whisp_base::clock;
 
 use super::{
     Clients, Findings,
@@ -46,6 +47,15 @@ pub(super) struct Work {
     pub status: u64,
     /// Its record, as lists show it, and when that was there.
     pub record: Option<(Instant, Value)>,
+}
+
+impl Work {
+    /// A node may start work before the client has its answer, which a leader's change can delay by seconds.
+    fn earliest_start(&self) -> Instant {
+        let start_ms = self.due_ms.unwrap_or(self.asked_ms);
+        let elapsed = Duration::from_millis(clock::unix_ms().saturating_sub(start_ms));
+        Instant::now() - elapsed
+    }
 }
 
 /// All of it, by id.
@@ -129,7 +139,7 @@ impl Accepted {
                 wrong.violations.push(format!("{id} was delayed until {:?}, and started earlier", work.due_ms));
             }
             let is_lost = record["statusCode"] != work.status;
-            if is_lost && let Err(error) = lost_with_its_node(api, &id, hits, work.accepted..*seen) {
+            if is_lost && let Err(error) = lost_with_its_node(api, &id, hits, work.earliest_start()..*seen) {
                 wrong.misses.push(format!("{id} was accepted and failed: {error}"));
             }
             let run = Duration::from_millis(if is_lost { 0 } else { record["duration"].as_u64().unwrap_or(0) });
@@ -182,6 +192,18 @@ fn lost_with_its_node(api: &Api, id: &str, hits: &[Hit], under_way: Range<Instan
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn work_may_start_from_its_request_or_due_time_although_its_answer_came_later() {
+        let (accepted, now_ms) = (Instant::now(), clock::unix_ms());
+        let seconds_before_answer = |due_ms| {
+            let asked_ms = now_ms - 600_000;
+            let work = Work { by: 0, asked_ms, due_ms, accepted, acknowledged: None, status: 0, record: None };
+            (accepted - work.earliest_start()).as_secs()
+        };
+        assert!((590..610).contains(&seconds_before_answer(None)));
+        assert!((290..310).contains(&seconds_before_answer(Some(now_ms - 300_000))));
+    }
 
     #[test]
     fn a_fault_excuses_nothing_that_was_late_before() {
