@@ -32,7 +32,7 @@ is_needed_by_tests() { # LIST RUN TEST_PATTERN...
 
 # Prints the packages of the selected rows whose NEED matches.
 prerequisite_packages() { # NEED_PATTERN
-  printf '%s\n' "${prerequisites[@]}" | awk -v need="^($1)$" '$1 ~ need && $2 != "-" { print $2 }' | tr , '\n' | sort -u
+  printf '%s\n' "${prerequisites[@]}" | awk -v need="^($1)$" 'NF && $1 ~ need && $2 != "-" { print $2 }' | tr , '\n' | sort -u
 }
 
 has_row_packages() { # PACKAGES
