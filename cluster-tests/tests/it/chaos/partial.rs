@@ -30,13 +30,7 @@ fn endure_on<const N: usize>(voters: usize, pace: Pace, cases: [Case; N]) {
 
 #[test]
 fn work_avoids_a_broken_link_and_the_status_names_it() {
-    let one_way = Case { peer: MetaLeader, ..case(Kind::OneWay, ShardLeader) };
-    endure([case(Kind::Link, Compute), one_way, case(Kind::Flapping, Compute)]);
-}
-
-#[test]
-fn work_avoids_a_filtered_link_and_the_status_names_it() {
-    endure([case(Kind::PeerPort, MetaLeader), case(Kind::LargePackets, Compute), case(Kind::GossipPort, ShardLeader)]);
+    endure([case(Kind::Link, Compute)]);
 }
 
 #[test]
@@ -62,29 +56,8 @@ fn a_slow_disk_counts_for_no_quorum_and_its_node_can_stop() {
 }
 
 #[test]
-fn a_cluster_of_slow_disks_works_and_tolerates_nothing() {
-    endure([case(Kind::SlowDisks, MetaLeader)]);
-}
-
-#[test]
 fn a_lossy_voter_loses_its_queued_work_and_counts_for_no_quorum() {
     endure([Case { step: Some(Step::Kill), ..case(Kind::PacketLoss, ShardLeader) }]);
-}
-
-/// `can-stop` may approve only an end of the link, so a wrong approval leaves a quorum that needs the link.
-#[test]
-fn no_quorum_relies_on_a_lossy_link() {
-    endure([Case { step: Some(Step::Kill), ..case(Kind::LossyLink, ShardLeader) }]);
-}
-
-#[test]
-fn writes_continue_during_a_burst_on_narrow_links() {
-    endure([case(Kind::NarrowLinks, MetaLeader)]);
-}
-
-#[test]
-fn a_node_rejoins_without_ip_fragments() {
-    endure([case(Kind::Fragments, ShardLeader)]);
 }
 
 #[test]
@@ -92,10 +65,53 @@ fn a_node_whose_log_nobody_reads_serves_and_can_stop() {
     endure([Case { step: Some(Step::StopVictim), ..case(Kind::StalledLog, ShardLeader) }]);
 }
 
-/// With three voters, every group could move its leadership to the one that the victim reaches.
-#[test]
-fn a_ready_node_serves_through_its_last_link() {
-    endure_on(5, Pace::UntilSeen, [case(Kind::LastLink, Compute)]);
+/// Short cases of the faults that vary those above.
+mod variants {
+    mod slow {
+        use super::super::*;
+
+        #[test]
+        fn work_avoids_a_one_way_or_flapping_link_and_the_status_names_it() {
+            let one_way = Case { peer: MetaLeader, ..case(Kind::OneWay, ShardLeader) };
+            endure([one_way, case(Kind::Flapping, Compute)]);
+        }
+
+        #[test]
+        fn work_avoids_a_filtered_link_and_the_status_names_it() {
+            endure([
+                case(Kind::PeerPort, MetaLeader),
+                case(Kind::LargePackets, Compute),
+                case(Kind::GossipPort, ShardLeader),
+            ]);
+        }
+
+        #[test]
+        fn a_cluster_of_slow_disks_works_and_tolerates_nothing() {
+            endure([case(Kind::SlowDisks, MetaLeader)]);
+        }
+
+        /// `can-stop` may approve only an end of the link, so a wrong approval leaves a quorum that needs the link.
+        #[test]
+        fn no_quorum_relies_on_a_lossy_link() {
+            endure([Case { step: Some(Step::Kill), ..case(Kind::LossyLink, ShardLeader) }]);
+        }
+
+        #[test]
+        fn writes_continue_during_a_burst_on_narrow_links() {
+            endure([case(Kind::NarrowLinks, MetaLeader)]);
+        }
+
+        #[test]
+        fn a_node_rejoins_without_ip_fragments() {
+            endure([case(Kind::Fragments, ShardLeader)]);
+        }
+
+        /// With three voters, every group could move its leadership to the one that the victim reaches.
+        #[test]
+        fn a_ready_node_serves_through_its_last_link() {
+            endure_on(5, Pace::UntilSeen, [case(Kind::LastLink, Compute)]);
+        }
+    }
 }
 
 /// In these cases the status must stay true for as long as the fault lasts.
