@@ -43,8 +43,10 @@ impl FeatureLevel {
     /// The level of release 0.7.0.
     #[doc(hidden)]
     pub const V7: Self = Self(7);
+    /// The level of release 0.8.0.
+    pub const V8: Self = Self(8);
     /// The highest level that this build supports, and the level of a new cluster.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// Level 1: actions, packages and activations.
     pub const ACTIONS: Self = Self::V1;
