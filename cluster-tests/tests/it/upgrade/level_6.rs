@@ -1,6 +1,6 @@
 //! Opens `fixtures/level-6.zip`, which version 0.6.0 wrote with [`write`]. Each module writes and checks one feature.
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
+//! To add content, run `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data` in a checkout of version 0.7.0.
 //! Counts of calls and incidents expire, so the one test that reads them sets the node's clock to the time of writing.
 
 mod calls;

@@ -1,6 +1,6 @@
 //! Opens `fixtures/level-7.zip`, which version 0.7.0 wrote with [`write`]. Each module writes and checks one feature.
 //!
-//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::level_7::slow::what_this_build_writes`.
+//! Regenerate it only to add content: `UPDATE_FIXTURES=1 ./dev test upgrade::slow::fresh_data`.
 //! Delayed calls and retries come due, and counts, incidents and unstarted maps expire. The tests that read them
 //! set the node's clock to a fixed time after the fixture was written.
 
@@ -129,9 +129,6 @@ mod slow {
     #[test]
     fn what_this_build_writes_opens_whole() {
         let fixture = write(|options| TestNode::start(current(), options));
-        if std::env::var_os("UPDATE_FIXTURES").is_some() && NEWEST == LEVEL {
-            fixture.commit_as_level(LEVEL);
-        }
         for start in STARTS {
             assert_is_whole(&fixture, &start(&fixture));
             assert_keeps_recent_data(&fixture, start(&fixture));

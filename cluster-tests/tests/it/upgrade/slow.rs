@@ -13,8 +13,8 @@ use protocol::{codec, command::MetaKey};
 use super::{load::Load, *};
 
 /// The level and the version of the previous release.
-const PREVIOUS: u32 = 6;
-const PREVIOUS_VERSION: &str = "0.6.0";
+const PREVIOUS: u32 = 7;
+const PREVIOUS_VERSION: &str = "0.7.0";
 /// Requests that each of three nodes serves in each of the eleven phases of the rolling upgrade.
 const REQUESTS_PER_PHASE: usize = 305;
 
@@ -56,7 +56,7 @@ fn assert_locked_out(node: &mut TestNode, previous: &Path) {
 #[test]
 fn fresh_data_of_the_previous_release_is_upgraded() {
     let Some(previous) = previous() else { return };
-    let fixture = level_6::write(|options| TestNode::start(previous, options));
+    let fixture = level_7::write(|options| TestNode::start(previous, options));
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
         fixture.commit_as_level(PREVIOUS);
     }
@@ -65,7 +65,7 @@ fn fresh_data_of_the_previous_release_is_upgraded() {
     assert_eq!(upgrade["members"][0]["data_version"], PREVIOUS, "rollback must still work");
     finalize(&node);
     wait_for_stage(&node, NEWEST, "none");
-    level_6::assert_is_whole(&fixture, &node);
+    level_7::assert_is_whole(&fixture, &node);
 }
 
 /// A node of this build at the level of the previous release.
@@ -81,12 +81,14 @@ fn the_previous_release_runs_the_work_in_a_data_directory_and_a_backup_of_this_b
     let work = level_3::write(upgraded_node(&previous, fixture::options())).opened_by(previous.clone());
     let apps = level_4::write(|options| upgraded_node(&previous, options)).opened_by(previous.clone());
     let data_work = level_5::write(|options| upgraded_node(&previous, options)).opened_by(previous.clone());
-    let calls = level_6::write(|options| upgraded_node(&previous, options)).opened_by(previous);
+    let calls = level_6::write(|options| upgraded_node(&previous, options)).opened_by(previous.clone());
+    let delayed = level_7::write(|options| upgraded_node(&previous, options)).opened_by(previous);
     for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
         level_3::assert_is_whole(&work, &start(&work));
         level_4::assert_is_whole(&apps, &start(&apps));
         level_5::assert_is_whole(&data_work, &start(&data_work));
         level_6::assert_is_whole(&calls, &start(&calls));
+        level_7::assert_is_whole(&delayed, &start(&delayed));
     }
 }
 

@@ -1,10 +1,10 @@
-//! A purge beside nodes of the previous release, which cannot end containers on request.
+//! A purge beside nodes of the previous release.
 
 use super::*;
 use crate::purge::containers::{call, marked, options, share};
 
 #[test]
-fn a_purge_waits_for_the_containers_of_the_previous_release() {
+fn a_purge_ends_the_containers_of_the_previous_release() {
     let Some(previous) = previous() else { return };
     let mut cluster = Cluster::start_like(previous, 3, options(RELAXED));
     restart_as(&mut cluster.nodes[0], &current());
