@@ -5,5 +5,6 @@ pub(super) mod dashboard;
 pub(super) mod error_page;
 pub(super) mod gateway;
 pub(super) mod hooks;
+pub(super) mod plain_http;
 pub(super) mod request_log;
 pub(super) mod web;

@@ -36,7 +36,7 @@ use whisp_public_api::routes::{ApiRoute, NodeRoute, RouteTable};
 
 pub use self::transport::{framing, metrics::HttpMetrics, serving::Serving};
 use self::{
-    ingress::{apps, dashboard, error_page, gateway, hooks, request_log, web},
+    ingress::{apps, dashboard, error_page, gateway, hooks, plain_http, request_log, web},
     openwhisk::{info, operations},
     request::{
         body::{Body, BodyBudget},
@@ -51,9 +51,10 @@ pub(crate) use self::{
     ingress::{
         apps::AppService,
         dashboard::{Dashboard, DashboardListener},
+        plain_http::PlainHttp,
         web::responder_for_peer,
     },
-    request::idempotency::Idempotency,
+    request::{idempotency::Idempotency, monitors::Monitors},
     state::{ApiState, Services},
     transport::{
         listeners::Listeners,
@@ -139,6 +140,8 @@ async fn answer_as(
         Err(ApiError::uri_too_long())
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
+    } else if plain_http::exposes_header(&request, &state) {
+        Err(plain_http::refusal())
     } else if let Some(url) = apps::sign_in::claims(&request, &state) {
         return apps::sign_in::callback(&request, url, &state, &transaction, received_ms);
     } else if let Some(claim) = apps::claims(&request, &state)
@@ -156,6 +159,8 @@ async fn answer_as(
         return error_page::negotiate(request.headers(), response, &transaction);
     } else if let Some(path) = apps::internal::path(&request) {
         return Box::pin(apps::internal::answer(&request, path, body, &state, &transaction)).await;
+    } else if plain_http::exposes_route(&request, &state) {
+        Err(plain_http::refusal())
     } else if let Some(path) = request.uri().path().strip_prefix(hooks::PATH) {
         return Box::pin(hooks::answer(&request, path, body, &state, &transaction, received_ms)).await;
     } else if let Some(path) = under_api.and_then(|path| path.strip_prefix(WEB)) {
@@ -233,18 +238,19 @@ async fn caught_up(state: &ApiState) -> Result<(), ApiError> {
 
 /// Paths outside the API. They need no credentials.
 fn describe_node(route: NodeRoute, request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
+    let admit_monitor = || state.services.as_ref().map_or(Ok(()), |services| services.monitors.admit(request));
     let health = match route {
         NodeRoute::GetRoot => return Ok(info::root(state)),
         NodeRoute::GetApiDocs => return Ok(info::api_docs()),
         NodeRoute::ScrapeMetrics if state.services.as_ref().is_none_or(|services| services.serves_metrics) => {
-            return exposition::get(request, &state.registry);
+            return admit_monitor().and_then(|()| exposition::get(request, &state.registry));
         }
         NodeRoute::ScrapeMetrics => return Err(ApiError::no_route()),
         NodeRoute::Ping => respond::text("pong"),
         NodeRoute::CheckReadiness => health::ready(request, state)?,
-        NodeRoute::ListInvokers => operations::list(state)?,
-        NodeRoute::CountHealthyInvokers => operations::count_healthy(state)?,
-        NodeRoute::CheckInvokers => operations::all_healthy(state)?,
+        NodeRoute::ListInvokers => admit_monitor().and_then(|()| operations::list(state))?,
+        NodeRoute::CountHealthyInvokers => admit_monitor().and_then(|()| operations::count_healthy(state))?,
+        NodeRoute::CheckInvokers => admit_monitor().and_then(|()| operations::all_healthy(state))?,
     };
     // A successful OPTIONS has the same body on every path.
     let is_options = request.method() == Method::OPTIONS && health.status().is_success();

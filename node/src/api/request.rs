@@ -10,6 +10,7 @@ pub(super) mod extract;
 pub(super) mod idempotency;
 pub(super) mod large;
 pub(super) mod large_results;
+pub(super) mod monitors;
 pub(super) mod ordered_calls;
 pub(super) mod respond;
 pub(super) mod roles;

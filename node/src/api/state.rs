@@ -49,6 +49,9 @@ pub(crate) struct Services {
     pub usage: whisp_invoke::usage::Reports,
     /// `metrics.on_api`.
     pub serves_metrics: bool,
+    pub monitors: super::Monitors,
+    /// `None` without a TLS listener.
+    pub plain_http: Option<super::PlainHttp>,
 }
 
 impl ApiState {

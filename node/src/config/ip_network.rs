@@ -1,6 +1,9 @@
 //! IPv4 and IPv6 networks in CIDR notation.
 
-use std::{net::IpAddr, str::FromStr};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    str::FromStr,
+};
 
 /// The length of the prefix `::ffff:0:0/96`, under which IPv6 sockets show IPv4 addresses.
 const MAPPED_PREFIX: u32 = 96;
@@ -12,7 +15,21 @@ pub struct IpNetwork {
     prefix: u32,
 }
 
+/// Shared address space, which carrier-grade NAT and VPNs such as Tailscale use.
+const SHARED: IpNetwork = IpNetwork { address: IpAddr::V4(Ipv4Addr::new(100, 64, 0, 0)), prefix: 10 };
+/// Reserved for benchmarks. The Helm chart's sandboxes use it.
+const BENCHMARKING: IpNetwork = IpNetwork { address: IpAddr::V4(Ipv4Addr::new(198, 18, 0, 0)), prefix: 15 };
+
 impl IpNetwork {
+    /// Whether `address` is loopback or in a private network, and so cannot be that of a client on the internet.
+    pub(crate) fn is_private(address: IpAddr) -> bool {
+        match address.to_canonical() {
+            IpAddr::V4(v4) if v4.is_loopback() || v4.is_private() || v4.is_link_local() => true,
+            IpAddr::V4(_) => SHARED.contains(address) || BENCHMARKING.contains(address),
+            IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local() || v6.is_unicast_link_local(),
+        }
+    }
+
     /// Whether `address` is in this network.
     pub fn contains(&self, address: IpAddr) -> bool {
         let common_bits = match (self.address, address.to_canonical()) {
@@ -67,6 +84,19 @@ mod tests {
             let parsed: IpNetwork = network.parse().unwrap();
             assert!(parsed.contains(inside.parse().unwrap()), "{inside} in {network}");
             assert!(!parsed.contains(outside.parse().unwrap()), "{outside} in {network}");
+        }
+    }
+
+    #[test]
+    fn only_addresses_that_the_internet_does_not_route_are_private() {
+        let private = "127.0.0.2 10.255.0.1 172.31.0.1 192.168.0.1 169.254.0.1 100.64.0.1 100.127.255.255 198.19.0.1 \
+                       ::1 fc00::1 fdff::1 fe80::1 ::ffff:10.0.0.1 ::ffff:100.64.0.1";
+        let public = "0.0.0.0 172.32.0.1 100.63.255.255 100.128.0.0 198.20.0.1 203.0.113.1 :: 2001:db8::1 \
+                      ::ffff:203.0.113.1 ::10.0.0.1 64:ff9b::10.0.0.1 2002:a00:1::1";
+        for (addresses, expected) in [(private, true), (public, false)] {
+            for address in addresses.split(' ') {
+                assert_eq!(IpNetwork::is_private(address.parse().unwrap()), expected, "{address}");
+            }
         }
     }
 

@@ -6,19 +6,21 @@ use serde::Deserialize;
 use url::Url;
 use whisp_invoke::config::Tracing;
 
-use super::{Address, ConfigError};
+use super::{Address, ConfigError, IpNetwork};
 
 /// Where OTLP/HTTP collectors receive traces.
 const TRACES_PATH: &str = "/v1/traces";
 /// A function has up to 48 series, and a scrape needs no key.
 const MAX_FUNCTIONS: usize = 1000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Metrics {
     /// A listener that serves only `/metrics`.
     pub addr: Option<SocketAddr>,
     /// Whether the API's listeners serve `/metrics`. Default: unless there is an `addr`.
     pub on_api: bool,
+    /// The public networks that may read metrics.
+    pub allowed_networks: Vec<IpNetwork>,
     /// How many functions have series of their own.
     pub max_functions: usize,
 }
@@ -28,6 +30,7 @@ pub(crate) struct Metrics {
 pub(crate) struct RawMetrics {
     pub addr: Option<Address>,
     on_api: Option<bool>,
+    allowed_networks: Vec<String>,
     max_functions: usize,
 }
 
@@ -45,7 +48,10 @@ impl RawMetrics {
         if self.max_functions > MAX_FUNCTIONS {
             return Err(ConfigError::invalid("metrics.max_functions", format!("must be 0 to {MAX_FUNCTIONS}")));
         }
-        Ok(Metrics { addr, on_api: self.on_api.unwrap_or(addr.is_none()), max_functions: self.max_functions })
+        let networks = self.allowed_networks.iter().map(|network| network.parse()).collect::<Result<_, String>>();
+        let allowed_networks = networks.map_err(|reason| ConfigError::invalid("metrics.allowed_networks", reason))?;
+        let on_api = self.on_api.unwrap_or(addr.is_none());
+        Ok(Metrics { addr, on_api, allowed_networks, max_functions: self.max_functions })
     }
 }
 

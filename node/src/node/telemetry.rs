@@ -10,21 +10,24 @@ use whisp_invoke::{
 };
 
 use super::{NodeError, bind, open};
-use crate::{api, config::NodeConfig};
+use crate::{
+    api::{self, Monitors},
+    config::NodeConfig,
+};
 
 /// The bound address of the metrics listener.
-pub(super) struct MetricsSocket(Option<(OwnedFd, SocketAddr)>);
+pub(super) struct MetricsSocket(Option<(OwnedFd, SocketAddr, Monitors)>);
 
 impl MetricsSocket {
     pub fn bind(config: &NodeConfig) -> Result<Self, NodeError> {
-        config.metrics.addr.map(|address| Ok((bind(address)?, address))).transpose().map(Self)
+        config.metrics.addr.map(|address| Ok((bind(address)?, address, Monitors::new(config)))).transpose().map(Self)
     }
 
     pub fn serve(self, registry: &Arc<Registry>) -> Result<Option<ServerHandle>, NodeError> {
-        let Some((bound, address)) = self.0 else { return Ok(None) };
+        let Some((bound, address, monitors)) = self.0 else { return Ok(None) };
         let listener = open(bound, address)?;
         let address = listener.local_addr().unwrap_or(address);
-        let server = api::serve_metrics(listener, Arc::clone(registry));
+        let server = api::serve_metrics(listener, Arc::clone(registry), monitors);
         let server = server.map_err(NodeError::io("cannot serve metrics"))?;
         let handle = server.handle();
         actix_web::rt::spawn(server);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use actix_web::{
     HttpRequest,
-    http::header::{AsHeaderName, X_FORWARDED_FOR, X_FORWARDED_PROTO},
+    http::header::{AsHeaderName, FORWARDED, X_FORWARDED_FOR, X_FORWARDED_PROTO},
 };
 
 use crate::config::IpNetwork;
@@ -75,9 +75,8 @@ impl TrustedProxies {
     /// Each proxy appends its own peer to the header, so an entry is reliable only if the hop to its right is trusted.
     /// Returns the first untrusted hop, or the last trusted one if the entries end or become unreadable.
     fn client<'a>(&self, peer: IpAddr, header_lines: impl DoubleEndedIterator<Item = &'a [u8]>) -> IpAddr {
-        let entries = header_lines.rev().flat_map(|line| line.rsplit(|byte| *byte == b','));
         let mut client = peer;
-        for entry in entries.take(MAX_HOPS).map(<[u8]>::trim_ascii).filter(|entry| !entry.is_empty()) {
+        for entry in entries(header_lines).take(MAX_HOPS).filter(|entry| !entry.is_empty()) {
             match parse_entry(entry) {
                 Some(address) if self.trusts(client) => client = address,
                 _ => break,
@@ -86,9 +85,34 @@ impl TrustedProxies {
         client
     }
 
+    /// The first hop from the right that is neither private nor trusted, or else the last one. `None` if the headers
+    /// hide it.
+    ///
+    /// This also believes the private proxies that nobody has listed. Use it only to refuse what the peer itself may do.
+    pub(crate) fn outermost_client(&self, request: &HttpRequest) -> Option<IpAddr> {
+        let is_inside = |address| IpNetwork::is_private(address) || self.trusts(address);
+        let (headers, mut client) = (request.headers(), peer_address(request));
+        if is_inside(client) && !headers.contains_key(X_FORWARDED_FOR) {
+            let is_proxied = headers.contains_key(FORWARDED) || headers.contains_key("x-real-ip");
+            return (!is_proxied).then_some(client);
+        }
+        for entry in entries(headers.get_all(X_FORWARDED_FOR).map(|line| line.as_bytes())).filter(|it| !it.is_empty()) {
+            if !is_inside(client) {
+                break;
+            }
+            client = parse_entry(entry)?;
+        }
+        Some(client)
+    }
+
     fn trusts(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(address))
     }
+}
+
+/// The entries of `X-Forwarded-For`, from the right.
+fn entries<'a>(header_lines: impl DoubleEndedIterator<Item = &'a [u8]>) -> impl Iterator<Item = &'a [u8]> {
+    header_lines.rev().flat_map(|line| line.rsplit(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
 /// Parses an address. Some proxies add a port, or put brackets around IPv6.

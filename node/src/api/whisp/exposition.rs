@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use protocol::ErrorCode;
 
 use crate::{
-    api::request::{error::ApiError, extract::transaction_id},
+    api::request::{error::ApiError, extract::transaction_id, monitors::Monitors},
     metrics::{self, classic},
 };
 
@@ -92,14 +92,17 @@ pub(crate) fn metrics_response(request: &HttpRequest, registry: &Registry) -> Ht
 }
 
 /// Serves only `/metrics` on `listener`, once the server is spawned.
-pub(crate) fn serve_metrics(listener: TcpListener, registry: Arc<Registry>) -> io::Result<Server> {
-    async fn answer(request: HttpRequest, registry: Data<Registry>) -> HttpResponse {
-        if request.method() == Method::GET && request.path() == "/metrics" {
-            return metrics_response(&request, &registry);
-        }
-        ApiError::no_route().respond(&transaction_id(&request))
+pub(crate) fn serve_metrics(listener: TcpListener, registry: Arc<Registry>, monitors: Monitors) -> io::Result<Server> {
+    async fn answer(request: HttpRequest, registry: Data<Registry>, monitors: Data<Monitors>) -> HttpResponse {
+        let outcome = if request.method() == Method::GET && request.path() == "/metrics" {
+            monitors.admit(&request).and_then(|()| get(&request, &registry))
+        } else {
+            Err(ApiError::no_route())
+        };
+        outcome.unwrap_or_else(|error| error.respond(&transaction_id(&request)))
     }
-    let app = move || App::new().app_data(Data::from(Arc::clone(&registry))).default_service(web::to(answer));
+    let (registry, monitors) = (Data::from(registry), Data::new(monitors));
+    let app = move || App::new().app_data(registry.clone()).app_data(monitors.clone()).default_service(web::to(answer));
     // actix applies its head timeout only to a connection's first request, so there must be no second.
     let server = HttpServer::new(app).keep_alive(KeepAlive::Disabled).workers(1).max_connections(MAX_CONNECTIONS);
     Ok(server.disable_signals().shutdown_timeout(1).listen(listener)?.run())

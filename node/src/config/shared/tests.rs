@@ -23,7 +23,7 @@ const LOCAL: &str = "
     http: shutdown_delay
     images: kinds cache max_size pull_timeout insecure_registries ca_file
     logs: max_size
-    metrics: addr max_functions on_api
+    metrics: addr max_functions on_api allowed_networks
     raft: shards profile meta shard
     runtimes: dir search_path interpreters
     storage: block_cache background_jobs

@@ -41,6 +41,11 @@ impl Rejection {
 }
 
 impl Policies {
+    /// Whether `request` has a key or a token that `policy` would check.
+    pub fn has_credentials(policy: &OperationPolicy, request: &impl Credentials) -> bool {
+        policy.requirements.iter().any(|requirement| is_attempted(requirement, request))
+    }
+
     /// Authenticates a request and counts it against the rate limits. Rejected requests are not counted. Cancel safe.
     ///
     /// # Errors

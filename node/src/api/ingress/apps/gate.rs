@@ -6,7 +6,7 @@ use actix_web::{
     HttpResponse,
     http::{
         StatusCode,
-        header::{AUTHORIZATION, HeaderName, HeaderValue, WWW_AUTHENTICATE},
+        header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE},
     },
 };
 use protocol::{
@@ -17,7 +17,7 @@ use whisp_base::clock;
 use whisp_entities::auth::{Authenticator, KeyHolder};
 use whisp_invoke::apps::AppCaller;
 
-use super::{Incoming, redirect, sign_in};
+use super::{Incoming, cookies, redirect, sign_in};
 use crate::api::{
     request::{container_tokens::bearer, error::ApiError},
     transport::proxies::client_address,
@@ -77,6 +77,11 @@ pub(super) fn decide(incoming: &Incoming<'_>, entrance: Entrance, ingress: Ingre
         Err(error) => error,
     };
     Decision::Respond(refusal(&error, incoming.transaction))
+}
+
+/// Whether `headers` have a credential that only apps take.
+pub(in crate::api) fn has_credential(headers: &HeaderMap) -> bool {
+    headers.contains_key(KEY_HEADER) || cookies::values(headers, sign_in::SESSION_COOKIE).next().is_some()
 }
 
 /// A key takes precedence over a cookie, even an invalid one.

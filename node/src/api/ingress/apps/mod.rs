@@ -43,7 +43,7 @@ use whisp_invoke::{
 };
 
 use self::gate::Decision;
-pub(super) use self::gate::Entrance;
+pub(super) use self::gate::{Entrance, has_credential};
 use super::gateway;
 use crate::api::request::traces;
 use crate::api::{

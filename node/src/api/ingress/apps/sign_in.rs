@@ -25,7 +25,7 @@ use crate::{
 const SIGN_IN_PATH: &str = "/.whisp/sign-in";
 const FINISH_PATH: &str = "/.whisp/signed-in";
 const SIGN_OUT_PATH: &str = "/.whisp/sign-out";
-const SESSION_COOKIE: &str = "__Host-whisp-session";
+pub(super) const SESSION_COOKIE: &str = "__Host-whisp-session";
 
 /// The person whose cookie the request has, if their sign-in is valid for this host and the app's namespace.
 ///

@@ -21,7 +21,7 @@ use actix_web::{
 use protocol::TransactionId;
 use serde::Serialize;
 
-use super::gateway;
+use super::{gateway, plain_http};
 use crate::api::{
     ApiState, BASE,
     openwhisk::info,
@@ -97,6 +97,10 @@ async fn route(
     let path = request.uri().path();
     if crate::api::is_uri_too_long(request) {
         return Err(ApiError::uri_too_long());
+    }
+    // The pages are refused too, so that nobody types a key into them.
+    if plain_http::is_exposed(request, &state) {
+        return Err(plain_http::refusal());
     }
     if let Some((route, admin)) = remote_admin::route(request, &state) {
         return Ok(remote_admin::answer(request, route, admin, dev::admin(request, route), body, transaction).await);

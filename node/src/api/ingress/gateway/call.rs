@@ -12,13 +12,16 @@ use actix_web::{
 use protocol::{TransactionId, messages};
 use whisp_gateway::{
     Api, Backend, Gateway, METHODS, Matched, Operation,
-    policy::{Admitted, Credentials, Rejection},
+    policy::{Admitted, Credentials, Policies, Rejection},
 };
 
 use super::{authority, cors, record::Record, scheme};
 use crate::api::{
     ApiState,
-    ingress::web::{self, Forwarded},
+    ingress::{
+        plain_http,
+        web::{self, Forwarded},
+    },
     request::{body::Body, error::ApiError, extract::percent_decoded, respond},
     transport::proxies::client_address,
 };
@@ -82,6 +85,11 @@ impl GatewayCall<'_> {
         record: &mut Record<'_>,
     ) -> Result<HttpResponse, Rejection> {
         record.operation = Some(operation.name.clone());
+        if plain_http::is_exposed(self.request, self.state)
+            && Policies::has_credentials(&operation.policy, &Presented(self.request))
+        {
+            return Err(rejection(403, plain_http::REFUSAL));
+        }
         let admitted = self.gateway.policies().admit(&api.id, &operation.policy, &Presented(self.request)).await?;
         record.key = admitted.key;
         let backend = operation.backend.as_ref().ok_or_else(|| rejection(501, "The operation has no action."))?;

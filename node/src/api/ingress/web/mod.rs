@@ -57,12 +57,13 @@ use whisp_invoke::{
 
 pub(crate) use self::forwarded::Forwarded;
 pub(crate) use self::responder::responder_for_peer;
+pub(super) use self::target::SECRET_HEADER;
 use self::{
     input::{Content, Input},
     output::OutputError,
     responder::WebResponder,
     stream::StreamedBody,
-    target::{SECRET_HEADER, Target},
+    target::Target,
     url::WebUrl,
 };
 use crate::api::{
