@@ -7,6 +7,5 @@ project:
           function: books.js
           web: true
           annotations:
-            web-strict: true
             # Only the gateway gets this secret, so nobody can bypass the API's policies through the action's own URL.
             require-whisk-auth: $SECRET

@@ -8,8 +8,6 @@ project:
           inputs:
             limit: 100
           annotations:
-            # Keeps callers from raising the limit.
-            final: true
             retry:
               max: 2
               backoff: 100ms

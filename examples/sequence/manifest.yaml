@@ -7,8 +7,6 @@ project:
       actions:
         validate:
           function: validate.js
-          # Keeps web requests and webhooks from replacing the prices. Later steps get only what this one returns.
-          annotations: { final: true }
         price:
           function: price.py
         receipt:

@@ -78,7 +78,7 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
             "exec": { "kind": "nodejs:default", "code": zip, "main": "run" },
             "limits": { "timeout": 1234, "memory": 128, "logs": 1, "instances": 2 },
             "parameters": [{ "key": "word", "value": "own" }, { "key": "ENV", "value": "$x", "init": true }],
-            "annotations": pairs(json!({ "web-export": true, "raw-http": false, "final": true, "require-whisk-auth": "$s" })),
+            "annotations": pairs(json!({ "web-export": true, "raw-http": false, "final": true, "web-strict": true, "require-whisk-auth": "$s" })),
         }),
     );
     put("/actions/elf", json!({ "exec": { "kind": "blackbox", "image": "example/image", "code": "f0VMRgD/" } }));
@@ -88,7 +88,7 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     );
     put(
         "/actions/image",
-        json!({ "exec": { "kind": "blackbox", "image": "example/image" }, "annotations": pairs(json!({ "web-export": true, "provide-api-key": true })) }),
+        json!({ "exec": { "kind": "blackbox", "image": "example/image" }, "annotations": pairs(json!({ "web-export": true, "web-strict": false, "provide-api-key": true })) }),
     );
     let sequence = |components: &[&str]| json!({ "exec": { "kind": "sequence", "components": components } });
     put(
@@ -133,8 +133,7 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     // The simulated backend cannot initialize an image without code.
     let deploy = ["deploy", "-p", "out/project", "--no-check", "--auth", &key];
     let deployed = user.run(&deploy);
-    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 1), "{deployed:#?}");
-    assert!(deployed.stderr.contains("web-strict"), "{deployed:#?}");
+    assert_eq!((deployed.code, deployed.stderr.lines().count()), (0, 0), "{deployed:#?}");
     let receiver = Api::new(node.address(), &key);
     let (original, copy) = (portable(&api, "tester"), portable(&receiver, "receiver"));
     for (name, entity) in original.as_object().unwrap() {

@@ -18,22 +18,6 @@ fn declare(user: &ClientCommand, keys: &str) {
 }
 
 #[test]
-fn a_web_function_that_hides_its_exceptions_gets_a_warning() {
-    let (_node, user) = start(Options::default());
-    for (keys, warns) in [
-        ("web: false", false),
-        ("web: true, annotations: {web-strict: false}", false),
-        ("web: true, annotations: {web-strict: true}", false),
-        ("web: true", true),
-    ] {
-        declare(&user, keys);
-        assert_eq!(notes(&user, "deploy shop --no-check").contains("200 or 204 in p/a;"), warns, "{keys}");
-    }
-    notes(&user, "action update p/a -a web-strict true");
-    assert_eq!(notes(&user, "deploy shop/manifest.yaml --no-check"), "");
-}
-
-#[test]
 fn a_subfolder_deploys_its_project_but_does_not_undeploy_it() {
     let (node, user) = start(Options::default());
     declare(&user, "web: false");

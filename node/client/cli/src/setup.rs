@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow};
-use protocol::annotations::{FINAL, WEB_EXPORT};
+use protocol::annotations::{FINAL, WEB_EXPORT, WEB_STRICT};
 use serde_json::json;
 use whisp_admin_api::{GetUser, NamespaceCredentials, NewUser, Status};
 use whisp_client::{Collection, Connection, Name, Properties};
@@ -117,10 +117,8 @@ fn deploy_example(connection: &Connection, kinds: &[String]) -> anyhow::Result<S
         .into_iter()
         .find(|(language, _)| is_available(language))
         .context("the key is saved, but the example needs Node.js or Python on the node; see `whisp doctor`")?;
-    let action = json!({
-        "exec": { "kind": format!("{language}:default"), "code": code },
-        "annotations": [{ "key": WEB_EXPORT, "value": true }, { "key": FINAL, "value": true }],
-    });
+    let annotations = [WEB_EXPORT, FINAL, WEB_STRICT].map(|key| json!({ "key": key, "value": true }));
+    let action = json!({ "exec": { "kind": format!("{language}:default"), "code": code }, "annotations": annotations });
     let outcome = match connection.client()?.put(&Name::parse(EXAMPLE)?.route(Collection::Actions), &action) {
         Ok(_) => "Deployed the",
         Err(error) if error.status() == Some(409) => "Kept the existing",

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use protocol::{
-    annotations::{PROVIDE_API_KEY, SECRETS},
+    annotations::{PROVIDE_API_KEY, SECRETS, WEB_EXPORT, WEB_STRICT},
     app::processes,
 };
 use serde_json::{Map, Value, json};
-use whisp_client::{Error, Name, build::PLAN_ANNOTATION};
+use whisp_client::{Error, Name, build::PLAN_ANNOTATION, platform};
 
 use super::{
     Operation, app_variables, compare, hidden,
@@ -139,7 +139,7 @@ impl<'a> Planner<'a> {
         let history = entity.app().is_none() && (self.keeps_history || has_history);
         let marker = Marker { history, ..self.action_marker(entity) };
         let Some((stored, package)) = stored else {
-            let body = self.action_body(entity, &entity.annotations, &marker);
+            let body = self.action_body(entity, &self.with_strict_rules(entity, &Map::new()), &marker);
             return self.step(entity, None, vec![self.put(entity, body)]);
         };
         self.check_replacement(entity, stored);
@@ -159,13 +159,16 @@ impl<'a> Planner<'a> {
         let stored_annotations = stored.annotation_map();
         let mut removed = Marker::read(stored_annotations.get(MARKER)).annotations;
         removed.retain(|key| !entity.annotations.contains_key(key) && stored_annotations.contains_key(key));
-        details.extend(compare::annotations(&entity.annotations, &stored_annotations, &removed));
+        let mut kept = stored_annotations.clone();
+        kept.retain(|key, _| !removed.contains(key));
+        let mut annotations = self.with_strict_rules(entity, &kept);
+        removed.retain(|key| !annotations.contains_key(key));
+        details.extend(compare::annotations(&annotations, &stored_annotations, &removed));
         details.extend(self.metadata(entity, stored));
         if details.is_empty() && Marker::read(stored_annotations.get(MARKER)).annotations != marker.annotations {
             details.push("annotations".to_owned());
         }
 
-        let mut annotations = entity.annotations.clone();
         // An action without this annotation gets the key.
         for key in removed.extract_if(.., |key| key == PROVIDE_API_KEY) {
             annotations.insert(key, false.into());
@@ -180,6 +183,20 @@ impl<'a> Planner<'a> {
         }
         requests.insert(0, self.put(entity, body));
         self.step(entity, Some(details), requests)
+    }
+
+    /// The annotations of `entity`, with `web-strict: true` for a web action whose rules nobody has chosen. `kept` are the
+    /// stored annotations that the deployment does not remove. The marker does not list this default, so a later
+    /// `action update` can override it for good.
+    fn with_strict_rules(&self, entity: &Entity, kept: &Map<String, Value>) -> Map<String, Value> {
+        let mut annotations = entity.annotations.clone();
+        let after_write = |key: &str| entity.annotations.get(key).or_else(|| kept.get(key));
+        // OpenWhisk would store the annotation and ignore it.
+        let applies = self.host.shows_own_parameters && !platform::is_wsk();
+        if applies && after_write(WEB_EXPORT) == Some(&Value::Bool(true)) && after_write(WEB_STRICT).is_none() {
+            annotations.insert(WEB_STRICT.to_owned(), true.into());
+        }
+        annotations
     }
 
     fn action_marker(&self, entity: &Entity) -> Marker {

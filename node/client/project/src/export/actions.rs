@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use protocol::{
     RawJson,
-    annotations::{FINAL, PROVIDE_API_KEY, RAW_HTTP, WEB_EXPORT},
+    annotations::{FINAL, PROVIDE_API_KEY, RAW_HTTP, WEB_EXPORT, WEB_STRICT},
 };
 use whisp_client::{
     Name,
@@ -210,7 +210,7 @@ impl Exporter<'_> {
     }
 }
 
-/// Replaces the annotations that `web` stands for with that key, and drops the one that hosts add by default.
+/// Replaces the annotations that `web` stands for with that key, and drops those that hosts and deployments add by default.
 fn abbreviate(action: &mut Mapping, stored: &mut Stored) {
     let annotations = stored.annotation_map();
     stored.annotations.retain(|annotation| annotation.key != PROVIDE_API_KEY || annotation.json() != false);
@@ -219,5 +219,6 @@ fn abbreviate(action: &mut Mapping, stored: &mut Stored) {
         [Some(true), Some(true), Some(true)] => action.set("web", "raw"),
         _ => return,
     }
+    stored.annotations.retain(|annotation| annotation.key != WEB_STRICT || annotation.json() != true);
     stored.annotations.retain(|annotation| !WEB_ANNOTATIONS.contains(&annotation.key.as_str()));
 }

@@ -10,9 +10,6 @@ project:
           runtime: python:default
           # Anybody can call a web action over HTTP, without a key.
           web: true
-          annotations:
-            # An exception answers 500, where OpenWhisk's rules answer 400.
-            web-strict: true
           # The action gets these with the caller's arguments. With `web: true`, callers cannot override them.
           inputs:
             salutation: Hello

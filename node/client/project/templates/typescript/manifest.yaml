@@ -11,9 +11,6 @@ project:
           runtime: nodejs:default
           # Anybody can call a web action over HTTP, without a key.
           web: true
-          annotations:
-            # An exception answers 500 and reveals nothing, where OpenWhisk's rules can answer 200 with its stack.
-            web-strict: true
           # The action gets these with the caller's arguments. With `web: true`, callers cannot override them.
           inputs:
             salutation: Hello

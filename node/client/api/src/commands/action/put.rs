@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT};
+use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT, WEB_STRICT};
+use serde_json::Value;
 use whisp_imports::{FunctionSource, Resolution, Resolver};
 use whisp_public_api::settings::{Annotated, Subject};
 
@@ -158,7 +159,9 @@ impl Put {
             ));
         }
         let may_build = request.as_ref().is_some_and(BuildRequest::builds) || path.is_some_and(source::is_project);
+        let may_become_strict = may_become_strict(&definition, &annotations);
         let stored = match write {
+            Write::Update if may_become_strict => target.find()?,
             Write::Update if may_build || own_image.is_some() || !self.build.is_empty() => target.find()?,
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
             // Only a warning depends on it, and the update itself reports what is wrong with the host.
@@ -166,6 +169,9 @@ impl Put {
             Write::Update | Write::Create => None,
         };
         let stored = stored.unwrap_or_default();
+        if may_become_strict && is_web(&stored, &annotations) && stored.annotation::<Value>(WEB_STRICT).is_none() {
+            annotations.insert(WEB_STRICT.to_owned(), raw(true));
+        }
         if let Some(secret) = &self.web_secure {
             secure(secret, &stored, &mut annotations, &mut definition.del_annotations)?;
         }
@@ -363,10 +369,23 @@ fn copy(target: &Target, original: &str, definition: &mut Definition, annotation
     Ok(())
 }
 
+/// Whether a write deploys code or exports the action, and leaves the choice of the web rules to `whisp`.
+fn may_become_strict(definition: &Definition, annotations: &Values) -> bool {
+    let is_chosen = annotations.contains_key(WEB_STRICT)
+        || definition.del_annotations.iter().any(|key| key == WEB_STRICT || key == WEB_EXPORT);
+    let exports = annotations.get(WEB_EXPORT).map(|value| value.get() == "true");
+    exports.unwrap_or(definition.exec.is_some()) && !is_chosen && !platform::is_wsk()
+}
+
+/// Whether the action is a web action once the host has merged `annotations` into those of `stored`.
+fn is_web(stored: &Entity, annotations: &Values) -> bool {
+    let given = annotations.get(WEB_EXPORT).map(|value| value.get() == "true");
+    given.or_else(|| stored.annotation(WEB_EXPORT)) == Some(true)
+}
+
 /// Applies `--web-secure`. The host merges `annotations` into those of `stored`.
 fn secure(secret: &str, stored: &Entity, annotations: &mut Values, deleted: &mut Vec<String>) -> Result<(), Error> {
-    let given = annotations.get(WEB_EXPORT).map(|value| value.get() == "true");
-    if given.or_else(|| stored.annotation(WEB_EXPORT)) != Some(true) {
+    if !is_web(stored, annotations) {
         return Err(Error::Usage("The --web-secure option is only valid when the --web option is enabled.".to_owned()));
     }
     let value = match secret.to_ascii_lowercase().as_str() {

@@ -11,6 +11,7 @@ import { Editor } from '../../editor';
 import { shellWord } from '../../format';
 import { EntityLink } from '../references';
 import { useDraft, type Draft } from './drafts';
+import { strictByDefault } from './traits';
 
 interface CodeProps {
   name: string;
@@ -66,7 +67,8 @@ function Source(props: CodeProps) {
     // The editor shows the source of a built action, which would not run as it is.
     const isBuilt = annotation(current, 'whisp-built') !== undefined;
     const query = { ...ifUnchanged(current), ...(isBuilt && { build: true }) };
-    const options = { query, body: { exec }, ...(isBuilt && { timeoutMs: BUILD_TIMEOUT_MS }) };
+    const body = { exec, annotations: strictByDefault(current) };
+    const options = { query, body, ...(isBuilt && { timeoutMs: BUILD_TIMEOUT_MS }) };
     const saved = await request<Action>('PUT', path, options);
     queryClient.setQueryData(queryKey, saved);
     // What was typed during the request remains unsaved.

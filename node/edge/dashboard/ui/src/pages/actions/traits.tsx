@@ -36,8 +36,13 @@ export function webAnnotations(isOn: boolean): KeyValue[] {
   ];
 }
 
-/** Without strict rules, a web action's exception can answer 2xx. */
+/** Under the strict rules, every failure of a web action answers 500. */
 export const WEB_STRICT = 'web-strict';
+
+/** What a deployment of code adds to a web action whose rules nobody has chosen, as `whisp` does. */
+export function strictByDefault(action: Annotated): KeyValue[] | undefined {
+  return isWeb(action) && annotation(action, WEB_STRICT) === undefined ? [{ key: WEB_STRICT, value: true }] : undefined;
+}
 
 export function Traits({ action }: { action: Annotated }) {
   return (
