@@ -92,8 +92,9 @@ podSecurityContext:
   # If you or an admission policy set fsGroup, the kubelet need not change every file at every start.
   fsGroupChangePolicy: OnRootMismatch
 
-# "required" puts each pod on a machine of its own, "preferred" also allows fewer machines, and "none" adds no rule.
-antiAffinity: preferred
+# "required" puts each pod on a machine of its own, so that losing a machine loses one replica. For a trial on fewer
+# machines, use "preferred". "none" adds no rule.
+antiAffinity: required
 # Merged over that rule.
 affinity: {}
 nodeSelector: {}
@@ -126,8 +127,10 @@ ingress:
   host: ""
   className: ""
   annotations: {}
-  # A Secret with the host's certificate. Without one, clients send their keys in clear text.
+  # A Secret with the host's certificate. Required, unless externalTls is true.
   tlsSecret: ""
+  # Whether TLS ends elsewhere, such as at a cloud load balancer or with the controller's default certificate.
+  externalTls: false
   apps:
     # Also routes every name directly below config.http.apps_domain.
     enabled: false

@@ -39,6 +39,7 @@ fn the_chart_installs_and_upgrades_and_keeps_its_token() {
         ("ingress.apps.enabled=true", "needs ingress.enabled"),
         ("ingress.enabled=true,ingress.host=fn.test,ingress.apps.enabled=true", "set config.http.apps_domain"),
         ("ingress.enabled=true", "set ingress.host"),
+        ("ingress.enabled=true,ingress.host=fn.test", "set ingress.tlsSecret"),
         ("monitoring.enabled=true,monitoring.rules=alerts.yml", "use --set-file"),
     ] {
         let error = failure(&mut kubernetes.shell(&format!("{UPGRADE} --set {settings}")));
@@ -86,7 +87,7 @@ fn assert_selects_the_pods(kubernetes: &Kubernetes) {
         &peers["selector"],
         &spec("api/v1", "services/whisp")["selector"],
         &spec("apis/policy/v1", "poddisruptionbudgets/whisp")["selector"]["matchLabels"],
-        &rules["preferredDuringSchedulingIgnoredDuringExecution"][0]["podAffinityTerm"]["labelSelector"]["matchLabels"],
+        &rules["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"]["matchLabels"],
     ] {
         assert_eq!(selector, &set["template"]["metadata"]["labels"]);
     }
@@ -126,7 +127,7 @@ fn assert_optional_objects(kubernetes: &Kubernetes) {
     output(&mut kubernetes.shell(&format!(
         "{UPGRADE} --set ingress.enabled=true,ingress.host=fn.example.com,ingress.tlsSecret=fn,ingress.className=nginx \
          --set monitoring.enabled=true --set-file monitoring.rules=deploy/monitoring/alerts.yml \
-         --set antiAffinity=required,priorityClassName=high,nodeSelector.disk=ssd,tolerations[0].operator=Exists \
+         --set antiAffinity=preferred,priorityClassName=high,nodeSelector.disk=ssd,tolerations[0].operator=Exists \
          --set podLabels.team=a,podAnnotations.note=b,image.pullSecrets[0]=pull,podSecurityContext.fsGroup=1 \
          --set extraEnv[0].name=WHISP_LOG,extraEnv[0].value=debug --set-json 'extraVolumes=[{{\"name\":\"v\"}}]' \
          --set extraVolumeMounts[0].name=v,extraVolumeMounts[0].mountPath=/v,service.ipFamilyPolicy=PreferDualStack"
@@ -140,7 +141,12 @@ fn assert_optional_objects(kubernetes: &Kubernetes) {
     assert!(monitoring("prometheusrules/whisp")["groups"][0]["rules"][0]["alert"].is_string());
     let pod = kubernetes.stateful_set()["spec"]["template"]["spec"].take();
     assert_eq!(json!([pod["nodeSelector"], pod["priorityClassName"]]), json!([{ "disk": "ssd" }, "high"]));
-    assert!(pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"].is_array());
+    assert!(pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"].is_array());
+
+    let external = "ingress.enabled=true,ingress.host=lb.example.com,ingress.externalTls=true";
+    output(&mut kubernetes.shell(&format!("{UPGRADE} --set {external}")));
+    assert_eq!(kubernetes.find("apis/networking.k8s.io/v1", "ingresses/whisp").unwrap()["spec"].get("tls"), None);
+    assert!(kubernetes.secret("whisp-config", "whisp.toml").contains(r#""https://lb.example.com""#));
 }
 
 #[test]

@@ -43,7 +43,7 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 
 {{- define "whisp.publicUrl" -}}
 {{- if .Values.ingress.enabled -}}
-http{{ if .Values.ingress.tlsSecret }}s{{ end }}://{{ .Values.ingress.host }}
+https://{{ .Values.ingress.host }}
 {{- else -}}
 http://{{ include "whisp.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ .Values.service.port }}
 {{- end -}}

@@ -6,6 +6,10 @@
 {{- $domain := dig "http" "apps_domain" "" ($.Values.config | default dict) | required "set config.http.apps_domain to the domain below which apps are served" }}
 {{- $appHosts = prepend ($apps.domains | default list) (printf "*.%s" (lower $domain)) }}
 {{- end }}
+{{- $host := required "set ingress.host to the name at which clients reach the API" .host }}
+{{- if not (or .tlsSecret .externalTls) }}
+{{- fail "clients would send their keys in clear text; set ingress.tlsSecret to a Secret with the host's certificate, or ingress.externalTls=true if TLS ends elsewhere" }}
+{{- end }}
 {{- $appSecret := and $apps.enabled ($apps.tlsSecret | default .tlsSecret) }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -31,7 +35,7 @@ spec:
     {{- end }}
   {{- end }}
   rules:
-    {{- range prepend $appHosts (required "set ingress.host to the name at which clients reach the API" .host) }}
+    {{- range prepend $appHosts $host }}
     - host: {{ quote . }}
       http:
         paths:

@@ -146,7 +146,7 @@ fn assert_succeed(api: &Api, ids: impl IntoIterator<Item = String>) {
 fn install(worker: &Worker, settings: &str) -> (SocketAddr, String) {
     let commands = documented("operate/kubernetes.md", "Install");
     let command = |part| commands.lines().find(|line| line.contains(part)).unwrap();
-    worker.run(&format!("{} --set {settings}", command("helm install")));
+    worker.run(&format!("{} --set antiAffinity=preferred,{settings}", command("helm install")));
     worker.run(&format!("{} --timeout=3m", command("rollout status")));
     let key = worker.run(command("user create"));
     let service = worker.api_address("service/whisp", ".spec.clusterIP");
