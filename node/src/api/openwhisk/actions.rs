@@ -95,7 +95,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         binding: resolved.binding.clone(),
     };
     if !call.query.boolean("inherited", true)? {
-        // Other namespaces must not see its encrypted parameters.
+        // Other namespaces must not see its variables and encrypted parameters.
         call.must_own(&found.action.path.namespace, &name)?;
         found.merged = Some(found.action.parameters.clone());
     }
@@ -113,11 +113,14 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         found.merged.iter_mut().for_each(|parameters| visible::digest_encrypted(entities.keyring(), parameters));
     }
     found.merged.iter_mut().for_each(|parameters| visible::hide_values(call.access.role, parameters));
-    visible::hide_annotations(call.access.role, &mut found.action.annotations);
+    let role = visible::role_towards(call.access.role, &call.caller.namespace, &found.action.path.namespace);
+    visible::hide_annotations(role, &mut found.action.annotations);
     if with_code && resolved.app.is_some() {
         // Only the current version has the settings, and `resolved` may be an earlier one.
         let access = entities.resolve(&call.caller.namespace, &name).await?.ingress.access;
         if access != AppAccess::Public {
+            // The code of a site is its content.
+            call.must_own(&found.action.path.namespace, &name)?;
             found.action.annotations.set(ACCESS_ANNOTATION, RawJson::string(access.as_str()));
         }
     }

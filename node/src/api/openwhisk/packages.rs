@@ -62,7 +62,8 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         visible::digest_encrypted(entities.keyring(), &mut found.parameters);
     }
     visible::hide_values(call.access.role, &mut found.parameters);
-    visible::hide_annotations(call.access.role, &mut found.package.annotations);
+    let role = visible::role_towards(call.access.role, &call.caller.namespace, &found.package.namespace);
+    visible::hide_annotations(role, &mut found.package.annotations);
     let document = PackageDocument::from(&found.package).with_parameters(&found.parameters);
     let document = serde_json::to_string(&document).map_err(json_error)?;
     let (open, end) = document.split_at(document.len() - 1);

@@ -9,7 +9,7 @@ use actix_web::{
     web::{Bytes, BytesMut},
 };
 use futures_util::{Stream, StreamExt, stream};
-use protocol::{ByteSize, FullyQualifiedName, ShardId, entity::Entity};
+use protocol::{ByteSize, EntityName, FullyQualifiedName, ShardId, entity::Entity};
 use whisp_entities::Entities;
 
 use super::{
@@ -91,8 +91,12 @@ pub fn entities(
     names: &[FullyQualifiedName],
     item: Item,
 ) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
-    let begin =
-        Listing { entities: call.state.entities.clone(), names: names.iter().cloned().collect(), is_empty: true };
+    let begin = Listing {
+        entities: call.state.entities.clone(),
+        caller: call.caller.namespace.clone(),
+        names: names.iter().cloned().collect(),
+        is_empty: true,
+    };
     let role = call.access.role;
     let items = stream::try_unfold(begin, move |mut listing| async move {
         if listing.names.is_empty() {
@@ -102,7 +106,7 @@ pub fn entities(
         listing.names = rest;
         let mut text = String::new();
         for entity in &found {
-            if let Some(json) = item(&visible::listed(role, entity)).map_err(json_error)? {
+            if let Some(json) = item(&visible::listed(role, &listing.caller, entity)).map_err(json_error)? {
                 text.push_str(if listing.is_empty { "" } else { "," });
                 text.push_str(&json);
                 listing.is_empty = false;
@@ -115,6 +119,7 @@ pub fn entities(
 
 struct Listing {
     entities: Entities,
+    caller: EntityName,
     /// Names still to be read.
     names: VecDeque<FullyQualifiedName>,
     is_empty: bool,

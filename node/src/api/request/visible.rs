@@ -1,11 +1,12 @@
 //! What keys with a low role do not see: values of parameters and the keys that callers have passed below
 //! deployer, and results below invoker.
+//! Towards another namespace's annotations, every key is a viewer.
 //! No key sees an encrypted value, but a deployer can compare it by its digest.
 
 use std::borrow::Cow;
 
 use protocol::{
-    Activation, RawJson,
+    Activation, EntityName, RawJson,
     annotations::REQUIRE_WHISK_AUTH,
     entity::{Entity, Parameters},
 };
@@ -16,9 +17,15 @@ use whisp_entities::{
     encryption::Keyring,
 };
 
-const HIDDEN: &str = "(hidden)";
+/// It is no valid token, so that a copy of a web action does not get one that everybody knows.
+pub(crate) const HIDDEN: &str = "(hidden)";
 /// The annotation of `whisp deploy`.
 const PROJECT: &str = protocol::deployment::ANNOTATION;
+
+/// What a key with `role` in the namespace `caller` may see of the annotations of `owner`.
+pub(crate) fn role_towards(role: Role, caller: &EntityName, owner: &EntityName) -> Role {
+    if caller == owner { role } else { Role::Viewer }
+}
 
 pub(crate) fn hide_values(role: Role, parameters: &mut Parameters) {
     if role < Role::Deployer {
@@ -59,7 +66,12 @@ pub(crate) fn hide_annotations(role: Role, annotations: &mut Parameters) {
 }
 
 /// `entity` for a list, which shows annotations but no parameters.
-pub(crate) fn listed(role: Role, entity: &Entity) -> Cow<'_, Entity> {
+pub(crate) fn listed<'a>(role: Role, caller: &EntityName, entity: &'a Entity) -> Cow<'a, Entity> {
+    let role = match entity {
+        Entity::Action(action) => role_towards(role, caller, &action.path.namespace),
+        Entity::Package(package) => role_towards(role, caller, &package.namespace),
+        Entity::Trigger(_) | Entity::Rule(_) => role,
+    };
     if role >= Role::Deployer {
         return Cow::Borrowed(entity);
     }

@@ -15,7 +15,7 @@ use whisp_invoke::web::Rules;
 
 use crate::api::{
     ApiState,
-    request::{body::blocking, error::ApiError},
+    request::{body::blocking, error::ApiError, visible},
 };
 
 pub const SECRET_HEADER: &str = "x-require-whisk-auth";
@@ -79,7 +79,7 @@ fn is_exported(action: &ResolvedAction) -> bool {
 fn secret(annotation: &RawJson) -> Option<Cow<'_, str>> {
     let json = annotation.as_str();
     match json.as_bytes().first()? {
-        b'"' => annotation.read::<String>().ok().map(Cow::Owned),
+        b'"' => annotation.read::<String>().ok().filter(|text| text != visible::HIDDEN).map(Cow::Owned),
         b'-' | b'0'..=b'9' if json.contains(['e', 'E']) => {
             let number = json.parse::<f64>().ok().filter(|number| number.is_finite())?;
             Some(number.to_string().into())
