@@ -68,7 +68,7 @@ pub(crate) fn add(owner: &Api, base_path: &str, operation: &str, action: &str, r
     create(owner, &endpoint(base_path, operation, action), response_type)
 }
 
-fn import(owner: &Api, swagger: &Value) -> Reply {
+pub(crate) fn import(owner: &Api, swagger: &Value) -> Reply {
     create(owner, &json!({ "namespace": "_", "swagger": swagger.to_string() }), "json")
 }
 

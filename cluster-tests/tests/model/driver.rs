@@ -405,8 +405,10 @@ pub fn pairs(values: Arguments) -> Value {
     values.into_iter().map(|(key, value)| json!({ "key": key, "value": value })).collect()
 }
 
+/// The model expects a user to get what the namespace's earlier users have left.
 pub fn create_user(node: &TestNode, subject: &str, namespace: &str) -> Api {
-    let created = admin(node, "/users/create", &json!({ "subject": subject, "namespace": namespace })).expect(200);
+    let created =
+        admin(node, "/users/create?inherit=true", &json!({ "subject": subject, "namespace": namespace })).expect(200);
     Api::new(node.address(), created["credentials"].as_str().unwrap_or_else(|| panic!("no key: {created}")))
 }
 

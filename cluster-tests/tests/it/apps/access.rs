@@ -118,7 +118,7 @@ fn a_closed_app_admits_only_keys_that_may_invoke_and_never_sees_them() {
     set_access(&api, "shop", "private");
     node.command(&["user", "delete", "tester"]);
     client(&node, "shop", &invoker).get("//").expect(404);
-    let successor = node.create_user("tester");
+    let successor = node.create_heir("tester");
     node.command(&["domain", "release", "shop"]);
     Api::new(node.address(), &successor).put("/hosts/shop", &json!({ "action": "shop" })).expect(200);
     assert_eq!(["", node.key(), &successor].map(|key| client(&node, "shop", key).get("//").status), [401, 401, 200]);

@@ -295,8 +295,9 @@ mod slow {
     #[test]
     fn schedules_belong_to_the_namespace_and_end_with_its_last_user() {
         let (node, api) = simulated();
-        let add_user =
-            |name| Api::new(node.address(), &node.command(&["user", "create", name, "--namespace", "tester"]));
+        let add_user = |name| {
+            Api::new(node.address(), &node.command(&["user", "create", name, "--namespace", "tester", "--inherit"]))
+        };
         put(&api, "shop", "job", EVERY_SECOND).expect(200);
         let colleague = add_user("colleague");
         node.command(&["user", "delete", "tester"]);

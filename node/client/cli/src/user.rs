@@ -29,8 +29,11 @@ pub enum Command {
         /// Replace the key of an existing namespace
         #[arg(short, long)]
         revoke: bool,
+        /// Give the user what deleted users have left in the namespace, including its secrets and records
+        #[arg(long)]
+        inherit: bool,
         /// Only print a new key; create nothing
-        #[arg(short, long, conflicts_with_all = ["revoke", "silent"])]
+        #[arg(short, long, conflicts_with_all = ["revoke", "inherit", "silent"])]
         generate: bool,
         /// Do not print the key
         #[arg(short, long)]
@@ -129,9 +132,10 @@ pub fn run(command: Command) -> Result<(), CliError> {
         Command::Create { generate: true, .. } => {
             Err(CliError::Usage("--generate cannot be combined with --auth".to_owned()))
         }
-        Command::Create { subject, credentials, namespace, revoke, silent, target, .. } => {
+        Command::Create { subject, credentials, namespace, revoke, inherit, silent, target, .. } => {
             let new = NewUser { subject, namespace, credentials, revoke };
-            let made = create(&target, &new)?;
+            let made =
+                if inherit { post_user(&target, "/users/create?inherit=true", &new)? } else { create(&target, &new)? };
             if silent { Ok(()) } else { print(&target, &made.credentials.to_string(), &made) }
         }
         Command::Get { subject, namespace, all, target } => {
@@ -185,9 +189,13 @@ pub fn run(command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Creates a user, and warns on stderr of what its namespace inherits.
+/// Creates a user who inherits nothing.
 pub(super) fn create(target: &Target, new: &NewUser) -> Result<NamespaceCredentials, CliError> {
-    let CreatedUser { user, warnings } = client::post(target, "/users/create", new)?;
+    post_user(target, "/users/create", new)
+}
+
+fn post_user(target: &Target, path: &str, new: &NewUser) -> Result<NamespaceCredentials, CliError> {
+    let CreatedUser { user, warnings } = client::post(target, path, new)?;
     warn(&warnings);
     Ok(user)
 }
