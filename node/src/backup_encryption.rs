@@ -47,6 +47,17 @@ impl std::fmt::Display for Recipient {
     }
 }
 
+/// Parses the keys for which one file is encrypted. The error names an entry by its number.
+pub fn parse_recipients<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Recipient>, String> {
+    let parse =
+        |(number, text): (usize, &str)| text.trim().parse().map_err(|reason| format!("entry {number} {reason}"));
+    let recipients: Vec<Recipient> = (1..).zip(texts).map(parse).collect::<Result<_, _>>()?;
+    if !recipients.is_empty() && Encryptor::new(&recipients).is_err() {
+        return Err("must be all post-quantum keys or all classic ones".to_owned());
+    }
+    Ok(recipients)
+}
+
 /// A new key pair: the content of its identity file, and its recipient.
 pub fn generate() -> (String, Recipient) {
     let identity = x25519::Identity::generate();

@@ -18,7 +18,7 @@
 //! | `GET /nodes/can-stop?node=` | whether every group keeps its quorum without a node |
 //! | `GET /nodes/tasks?node=` | the tasks that run on a node |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] and `force` | `{}`, plus any `waits_for` and `ended_settings` of a removal |
-//! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]) |
+//! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]); with recipients it needs `?frames=true`, and is [`whisp_admin_api::encrypted_backup`] |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
 //! | `POST /limits/get` [`OfNamespace`] | [`whisp_admin_api::LimitsUpdate`], plus `warnings` with `?warnings=true` |
@@ -32,6 +32,7 @@
 //! Errors are `{"error": text}`, with status 400 for client errors and 503 otherwise.
 
 mod audit;
+mod backups;
 mod cluster_token;
 mod code;
 mod departures;
@@ -59,7 +60,7 @@ mod trail;
 pub(crate) mod upgrade;
 mod usage;
 
-use std::{convert::Infallible, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use actix_web::{
     App, HttpResponse, HttpServer,
@@ -67,13 +68,12 @@ use actix_web::{
     middleware::from_fn,
     web::{Data, Json, JsonConfig, Query, get, post},
 };
-use futures_util::stream;
 use prometheus_client::registry::Registry;
 pub use whisp_admin_api::{
     BackendStatus, BlockUser, CompareReplicas, DeleteUser, DiskStatus, Done, DrainNode, GetUser, ListUsers, NodeInfo,
     NodeState, OfNamespace, Refusal, SessionStatus, SetLimits, Status, TakeBackup, Token, WhichNode, Whois,
 };
-use whisp_admin_api::{BackupSelection, CreatedUser, FullStatus, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
+use whisp_admin_api::{CreatedUser, FullStatus, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
 use whisp_entities::auth::{IdentityEntry, NamespaceCredentials, NewUser, Users};
@@ -167,7 +167,7 @@ fn app(
         .route("/nodes/drain", post().to(drain_node))
         .route("/nodes/remove", post().to(remove_node))
         .route("/cluster/verify", post().to(verify))
-        .route("/backup", post().to(take_backup))
+        .route("/backup", post().to(backups::take))
         .route("/limits/get", post().to(limits::get))
         .route("/limits/set", post().to(limits::set))
         .route("/limits/delete", post().to(delete_limits))
@@ -214,29 +214,6 @@ async fn verify(admin: Data<AdminState>, how: Json<CompareReplicas>) -> Answer<V
     let code = code::verify(&admin.diagnosis.blobs, &groups, left).await;
     groups.extend(code);
     Ok(Json(groups))
-}
-
-async fn take_backup(admin: Data<AdminState>, what: Json<BackupSelection>) -> HttpResponse {
-    let shards = admin.backup.groups.settings().shards;
-    if let Some(unknown) = what.without_shards.iter().find(|shard| **shard >= shards) {
-        let error = format!("there is no shard {unknown}: this cluster has 0 to {}", shards - 1);
-        return HttpResponse::BadRequest().json(Refusal { error });
-    }
-    let taken = match admin.backup.backup_of(what.into_inner()).await {
-        Ok(taken) => taken,
-        Err(error) => {
-            let error = format!("a backup needs a majority of the nodes: {error}");
-            return HttpResponse::ServiceUnavailable().json(Refusal { error });
-        }
-    };
-    let bytes = stream::unfold(taken, |mut taken| async {
-        let bytes = taken.recv().await?;
-        Some((Ok::<_, Infallible>(bytes), taken))
-    });
-    let mut answer = HttpResponse::Ok().streaming(bytes);
-    // Send the bytes unframed; closing the connection ends the body.
-    answer.head_mut().no_chunking(true);
-    answer
 }
 
 async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {

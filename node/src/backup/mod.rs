@@ -4,11 +4,13 @@
 //! | module | job |
 //! | --- | --- |
 //! | `take`, `offline` | reading a running cluster, or a stopped node |
+//! | `encrypted` | encrypting a backup on its way to a client |
 //! | `code` | the code, dependency layers and toolchain packages that both need |
 //! | `schedule` | periodic backups to a directory or a bucket |
 //! | `restore` | verifying a file, and building a data directory from it |
 
 mod code;
+mod encrypted;
 pub(crate) mod offline;
 mod restore;
 pub(crate) mod schedule;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use protocol::{EntityName, ShardId, cluster::ClusterSettings, codec, command::MetaKey};
 use raft_store::{
     GroupId, OpenError, SnapshotData, StoreCopy, StoreError,
@@ -17,13 +17,19 @@ use raft_store::{
 use serde::Serialize;
 use whisp_admin_api::BackupSelection;
 use whisp_base::clock;
-use whisp_cluster::blobs::files;
+use whisp_cluster::{blobs::files, roster::Roster};
 use whisp_entities::auth::DataKey;
 
 use super::code::{self, Blob, References, ToolchainPackage};
+use crate::{
+    backup_encryption::{Encryptor, Recipient},
+    config::shared::recipients,
+};
 
 /// Timeout for closing the copy of the store.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Ciphertext that is written at once.
+const WRITE_BYTES: usize = 1 << 20;
 /// A voter keeps all blobs in the first, and another node caches some in the second.
 const BLOB_DIRECTORIES: [&str; 2] = ["blobs", "blob-copies"];
 
@@ -31,6 +37,7 @@ const BLOB_DIRECTORIES: [&str; 2] = ["blobs", "blob-copies"];
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     pub bytes: u64,
+    pub encrypted: bool,
     pub groups: Vec<SavedGroup>,
     pub missing_shards: Vec<MissingShard>,
     pub missing_code: Vec<MissingCode>,
@@ -71,11 +78,13 @@ struct Survivor<'a> {
 }
 
 /// Writes a backup of the stopped nodes in `data_dirs`, at least one, to `out`, and changes nothing in those directories.
-/// `scratch` is an empty, private directory, and `tell` receives the bytes written. Blocks.
+/// `scratch` is an empty, private directory, and `tell` receives the bytes written. Any `recipients` replace the cluster's.
+/// Blocks.
 pub fn take(
     data_dirs: &[PathBuf],
     scratch: &Path,
     selection: &BackupSelection,
+    recipients: &[Recipient],
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
@@ -83,7 +92,8 @@ pub fn take(
     let opened = data_dirs.iter().enumerate().try_for_each(|(number, data_dir)| {
         open(data_dir, &scratch.join(number.to_string())).map(|copy| survivors.push(Survivor { data_dir, copy }))
     });
-    let report = opened.and_then(|()| check_cluster(&survivors)).and_then(|()| write(&survivors, selection, out, tell));
+    let report = opened.and_then(|()| check_cluster(&survivors));
+    let report = report.and_then(|()| write(&survivors, selection, recipients, out, tell));
     for survivor in survivors {
         survivor.copy.close(CLOSE_TIMEOUT)?;
     }
@@ -130,6 +140,7 @@ fn newest<'a>(survivors: &'a [Survivor<'a>], group: GroupId) -> Result<&'a Survi
 fn write(
     survivors: &[Survivor],
     selection: &BackupSelection,
+    recipients: &[Recipient],
     out: &mut dyn Write,
     tell: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Report> {
@@ -151,7 +162,9 @@ fn write(
     let about = About { taken_ms, data_key: DataKey::read(data_dir)?.bytes() };
     let level = survivors.iter().map(|it| it.copy.store().data_version()).fold(store.data_version(), Ord::max);
     let (writer, first) = Writer::begin_at(level, &about);
-    let mut output = Output { writer, out, tell, bytes: 0 };
+    let recipients = if recipients.is_empty() { stored_recipients(copy)? } else { recipients.to_vec() };
+    let encryptor = (!recipients.is_empty()).then(|| Encryptor::new(&recipients)).transpose()?;
+    let mut output = Output { writer, encryptor, out, tell, bytes: 0 };
     output.write(&first)?;
 
     let mut report = Report::default();
@@ -207,8 +220,19 @@ fn write(
         }
         report.groups.push(saved);
     }
-    output.part(&Part::End)?;
-    Ok(Report { bytes: output.bytes, ..report })
+    Ok(Report { bytes: output.finish()?, encrypted: !recipients.is_empty(), ..report })
+}
+
+/// The recipients that the nodes had when they last ran.
+fn stored_recipients(copy: &StoreCopy) -> anyhow::Result<Vec<Recipient>> {
+    const ADVICE: &str = "name a public key with --recipient";
+    let Some(stored) = copy.store().meta().get(&MetaKey::Setting(Roster::SETTING.to_owned()))? else {
+        return Ok(Vec::new());
+    };
+    let roster: Roster =
+        codec::decode(&stored.value).with_context(|| format!("cannot read the cluster's recipients ({ADVICE})"))?;
+    let node = copy.store().identity()?.and_then(|identity| identity.member).map(|member| member.node);
+    recipients::of(&roster, node).map_err(|error| anyhow!("{error}; {ADVICE}"))
 }
 
 /// Applies all that the nodes know of `shard`. Returns `None` if they have no replica.
@@ -239,6 +263,7 @@ fn open_blob(survivors: &[Survivor], sha256: &[u8; 32]) -> anyhow::Result<Option
 
 struct Output<'a> {
     writer: Writer,
+    encryptor: Option<Encryptor>,
     out: &'a mut dyn Write,
     tell: &'a mut dyn FnMut(u64),
     bytes: u64,
@@ -254,7 +279,25 @@ impl Output<'_> {
         self.write(&bytes)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+    /// Ends the backup, and returns the size of the file.
+    fn finish(mut self) -> anyhow::Result<u64> {
+        self.part(&Part::End)?;
+        if let Some(encryptor) = self.encryptor.take() {
+            self.store(&encryptor.finish()?)?;
+        }
+        Ok(self.bytes)
+    }
+
+    fn write(&mut self, plaintext: &[u8]) -> anyhow::Result<()> {
+        let Some(encryptor) = &mut self.encryptor else { return self.store(plaintext) };
+        encryptor.write(plaintext)?;
+        while let Some(ciphertext) = self.encryptor.as_mut().and_then(|encryptor| encryptor.take(WRITE_BYTES)) {
+            self.store(&ciphertext)?;
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         self.out.write_all(bytes).context("cannot write the backup")?;
         self.bytes += bytes.len() as u64;
         (self.tell)(self.bytes);

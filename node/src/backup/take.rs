@@ -13,7 +13,7 @@ use raft_store::{
 };
 use tokio::sync::{mpsc, oneshot};
 use whisp_admin_api::BackupSelection;
-use whisp_base::{clock, task};
+use whisp_base::task;
 use whisp_cluster::{
     blobs::{ShareError, SharedBlobs},
     raft::{
@@ -41,10 +41,10 @@ pub struct Source {
 }
 
 /// A backup in progress.
-pub(super) struct Stream {
+pub(crate) struct Stream {
     pub bytes: mpsc::Receiver<Bytes>,
     /// Whether it is complete, after the last bytes.
-    pub outcome: oneshot::Receiver<Result<(), TakeError>>,
+    pub(super) outcome: oneshot::Receiver<Result<(), TakeError>>,
 }
 
 /// Why a backup was aborted.
@@ -80,21 +80,11 @@ pub(super) enum TakeError {
 
 impl Source {
     /// Starts streaming a backup that includes all acknowledged writes. The last part says whether it is complete.
-    /// Dropping the receiver aborts it. The shards in `without` are skipped and are empty after a restore.
+    /// Dropping the stream aborts it. Omitted shards are empty after a restore.
     ///
     /// # Errors
     /// [`ProposeError`] if the cluster has no leader.
-    pub async fn backup(&self, without: Vec<ShardId>) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
-        let without_shards = without.iter().map(|shard| shard.0).collect();
-        self.backup_of(BackupSelection { without_shards, toolchains: false }).await
-    }
-
-    pub(crate) async fn backup_of(&self, selection: BackupSelection) -> Result<mpsc::Receiver<Bytes>, ProposeError> {
-        Ok(self.stream(selection, clock::unix_ms()).await?.bytes)
-    }
-
-    /// Like [`Self::backup`], for a caller that does not decode the parts.
-    pub(super) async fn stream(&self, selection: BackupSelection, taken_ms: u64) -> Result<Stream, ProposeError> {
+    pub(crate) async fn stream(&self, selection: BackupSelection, taken_ms: u64) -> Result<Stream, ProposeError> {
         // Read before the first snapshot and after the last: if both reads agree, all snapshots have this level.
         let level = self.level(PROPOSE_TIMEOUT).await?;
         let meta = self.groups.copy(GroupId::Meta).await?;

@@ -18,12 +18,14 @@ use crate::{
 };
 
 pub fn take_offline(command: Backup) -> Result<(), CliError> {
-    let Backup { file, merge, without_shards, toolchains, target, .. } = command;
+    let Backup { file, merge, recipients, without_shards, toolchains, target, .. } = command;
     let selection = BackupSelection { without_shards, toolchains };
     let data_dirs = [vec![target.data_dir.clone()], merge].concat();
     if target.remote.is_some() {
         return Err(CliError::Usage("--offline reads a directory on this machine; pass --data-dir".to_owned()));
     }
+    let recipients = encryption::parse_recipients(recipients.iter().map(String::as_str))
+        .map_err(|reason| CliError::Usage(format!("--recipient: {reason}")))?;
     if let Ok(folder) = folder_of(&file).canonicalize()
         && data_dirs.iter().any(|dir| dir.canonicalize().is_ok_and(|dir| folder.starts_with(dir)))
     {
@@ -41,9 +43,10 @@ pub fn take_offline(command: Backup) -> Result<(), CliError> {
         let scratch = scratch.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
         let mut progress = Transfer::begin(None, !target.json);
         let tell = &mut |bytes| progress.report("written", bytes);
-        Ok(backup::offline::take(&data_dirs, scratch.path(), &selection, &mut out, tell)?)
+        Ok(backup::offline::take(&data_dirs, scratch.path(), &selection, &recipients, &mut out, tell)?)
     })?;
-    let text = [vec![written(&file, report.bytes)], offline_report::lines(&report)].concat().join("\n");
+    let text =
+        [vec![written(&file, report.bytes, report.encrypted)], offline_report::lines(&report)].concat().join("\n");
     let mut json = json!(report);
     json["file"] = json!(file.to_string_lossy());
     print(&target, &text, &json)?;

@@ -1,4 +1,4 @@
-//! `[backups]`: scheduled backups.
+//! `[backups]`: the recipients of all backups, and the schedule.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use whisp_s3::storage::Location;
 
 use super::{ConfigError, HumanDuration, file::read_text};
-use crate::backup_encryption::{Encryptor, Recipient};
+use crate::backup_encryption::{Recipient, parse_recipients};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_hours(24);
 /// Names have a resolution of one second.
@@ -80,33 +80,30 @@ impl Backups {
 }
 
 impl Raw {
+    pub fn recipients(&self) -> Result<Vec<Recipient>, ConfigError> {
+        let invalid = |reason: String| ConfigError::invalid("backups.recipients", reason);
+        if self.recipients.len() > MAX_RECIPIENTS {
+            return Err(invalid(format!("must have at most {MAX_RECIPIENTS} public keys")));
+        }
+        parse_recipients(self.recipients.iter().map(String::as_str)).map_err(invalid)
+    }
+
+    /// `None` if no backups are scheduled.
     pub fn checked(self) -> Result<Option<Backups>, ConfigError> {
+        let recipients = self.recipients()?;
         let invalid = |key, reason: &str| Err(ConfigError::invalid(key, reason));
         let destination = match (self.directory, self.s3 != RawBucket::default()) {
-            (None, false)
-                if self.recipients.is_empty() && self.interval.is_none() && self.keep.is_none() && !self.toolchains =>
-            {
-                return Ok(None);
-            }
+            (None, false) if self.interval.is_none() && self.keep.is_none() && !self.toolchains => return Ok(None),
             (None, false) => return invalid("backups", "needs a destination; set directory or [backups.s3]"),
             (Some(_), true) => return invalid("backups", "set either directory or [backups.s3]"),
             (Some(path), false) if path.is_absolute() => Place::Directory(path),
             (Some(_), false) => return invalid("backups.directory", "must be an absolute path"),
             (None, true) => self.s3.checked().map_err(|reason| ConfigError::invalid("backups.s3", reason))?,
         };
-        if !(1..=MAX_RECIPIENTS).contains(&self.recipients.len()) {
+        if recipients.is_empty() {
             let reason =
                 format!("must have 1 to {MAX_RECIPIENTS} public keys; `whisp cluster backup-key FILE` creates one");
             return invalid("backups.recipients", &reason);
-        }
-        let parse = |(number, text): (usize, &String)| {
-            text.trim()
-                .parse()
-                .map_err(|reason| ConfigError::invalid("backups.recipients", format!("entry {number} {reason}")))
-        };
-        let recipients: Vec<Recipient> = (1..).zip(&self.recipients).map(parse).collect::<Result<_, _>>()?;
-        if Encryptor::new(&recipients).is_err() {
-            return invalid("backups.recipients", "must be all post-quantum keys or all classic ones");
         }
         let interval = self.interval.map_or(DEFAULT_INTERVAL, Duration::from);
         if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&interval) {
@@ -204,7 +201,7 @@ pub(crate) mod tests {
 
     #[test]
     fn no_setting_is_ignored_and_invalid_ones_are_named() {
-        assert!(parse("[s3]").unwrap().is_none());
+        assert!(parse("[s3]").unwrap().is_none() && parse(KEY).unwrap().is_none());
         let (directory, bucket) =
             (format!("{KEY}\ndirectory = '/a'"), format!("{KEY}\n{BUCKET}\nsecret_access_key = 's'"));
         for (text, expected) in [

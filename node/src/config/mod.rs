@@ -128,6 +128,8 @@ pub(crate) struct NodeConfig {
     pub maps: whisp_invoke::maps::MapSettings,
     /// `state.max_size`.
     pub max_state_size: ByteSize,
+    /// `backups.recipients`.
+    pub backup_recipients: Vec<crate::backup_encryption::Recipient>,
     pub backups: Option<backups::Backups>,
     pub prices: Prices,
     pub metrics: telemetry::Metrics,
@@ -296,6 +298,7 @@ impl Raw {
             delayed_calls: self.delayed_calls.checked()?,
             maps: self.maps.checked()?,
             max_state_size: self.state.max_size(),
+            backup_recipients: self.backups.recipients()?,
             backups: self.backups.checked()?,
             prices: self.usage.checked()?,
             metrics: self.metrics.checked()?,

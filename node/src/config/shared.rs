@@ -1,10 +1,11 @@
 //! The settings that belong to a cluster: what a node declares, and which values then apply to it. No I/O.
 //!
 //! `shared/keys.rs` classifies the keys, and `shared/text.rs` spells their values. [`Roster`] decides the cluster's values.
-//! `shared/ending.rs` finds those that end with a node.
+//! `shared/ending.rs` finds those that end with a node, and `shared/recipients.rs` the keys that encrypt a backup.
 
 pub(crate) mod ending;
 mod keys;
+pub(crate) mod recipients;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -90,6 +91,7 @@ pub(crate) fn declared(config: &NodeConfig) -> SettingValues {
         let fingerprint = config.written.fingerprints.get(key.name).map_or(UNSET, String::as_str);
         values.insert(key.name.to_owned(), fingerprint.to_owned());
     }
+    values.extend(recipients::declared(config));
     let keys = config.parameter_storage.fingerprints();
     values.extend(keys.map(|(id, fingerprint)| ([KEY_SETTING, id].concat(), format!("fingerprint {fingerprint}"))));
     values

@@ -22,10 +22,11 @@ pub enum Command {
     /// activation records, and accepted activations that have not finished. Run this command on any node. If the cluster
     /// has lost its quorum for good, stop a surviving node and use --offline.
     ///
-    /// THE FILE CONTAINS SECRETS: all keys, parameters and results. It is created readable only by its owner. It does
-    /// not contain the [parameter_storage] keys, so back up the configuration file too.
+    /// The file holds all keys, parameters and results. It is encrypted for the cluster's backups.recipients, if there are
+    /// any, and only its owner can read it. It does not contain the [parameter_storage] keys, so back up the configuration
+    /// file too.
     Backup(Backup),
-    /// Create a key pair for scheduled backups
+    /// Create a key pair that encrypts backups
     ///
     /// Writes the private key to a file and prints the public key, which goes into `recipients` under [backups]. Keep
     /// the file away from the nodes: without it, the backups cannot be restored.

@@ -65,7 +65,7 @@ pub(crate) struct NodeRegistry {
 }
 
 impl Roster {
-    pub(crate) const SETTING: &str = "roster";
+    pub const SETTING: &str = "roster";
     pub const LEVEL: FeatureLevel = FeatureLevel::V5;
 
     pub fn labels(&self, node: NodeId) -> &NodeLabels {

@@ -12,6 +12,7 @@ mod cluster_token;
 mod common;
 mod credentials;
 mod domains;
+pub mod encrypted_backup;
 mod images;
 mod leftovers;
 mod limits;

@@ -8,7 +8,7 @@ use whisp_cluster::{membership::TableError, peer_clocks::ClockVerdict, roster::R
 use whisp_entities::requirements::KEY_SETTING;
 
 use super::{CLOCK_OFFSET, Diagnosis, SETTINGS_DIFFER, ZONES, node_name};
-use crate::config::shared::{RETENTION, Sharing, is_retention_held};
+use crate::config::shared::{RETENTION, Sharing, is_retention_held, recipients};
 
 /// For each list of nodes in a message.
 const MAX_NAMED: usize = 5;
@@ -16,7 +16,8 @@ const MAX_NAMED: usize = 5;
 pub(super) fn find(node: &Diagnosis) -> Result<Vec<Problem>, TableError> {
     let members = Declarations { table: &node.groups.node_table()?.value, roster: &node.groups.roster() };
     let mut problems = Vec::from_iter(members.missing_zones());
-    for (key, stored) in &members.roster.settings {
+    // The fingerprint of `backups` covers the recipients, whose keys are too long for a message.
+    for (key, stored) in members.roster.settings.iter().filter(|(key, _)| *key != recipients::KEY) {
         problems.extend(members.difference(key, stored).or_else(|| members.only_on_compute_nodes(key)));
     }
     problems.extend(members.held_retention());

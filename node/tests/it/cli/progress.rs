@@ -74,7 +74,7 @@ fn backup_and_restore_draw_a_bar_and_erase_it() {
 
     let (out, shown) = OnTerminal::start(node.data_dir().path(), &["cluster", "backup", &path("b"), "--json"]).finish();
     let json: Value = serde_json::from_str(&out).unwrap();
-    assert_eq!(json, json!({ "file": path("b"), "bytes": fs::metadata(path("b")).unwrap().len() }));
+    assert_eq!(json, json!({ "file": path("b"), "bytes": fs::metadata(path("b")).unwrap().len(), "encrypted": false }));
     assert_eq!(shown, "");
     assert!(!told(&node.ask(&["cluster", "backup", &path("c")])).2.contains('\x1b'));
 

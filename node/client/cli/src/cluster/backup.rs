@@ -7,10 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use protocol::backup::Reader;
+use reqwest::header::CONTENT_TYPE;
 use serde_json::json;
-use whisp_admin_api::BackupSelection;
+use whisp_admin_api::{
+    BackupSelection,
+    encrypted_backup::{self, Frame},
+};
 use whisp_client::{platform, progress::Progress};
 
 use super::interrupt::OnInterrupt;
@@ -30,6 +34,9 @@ pub struct Backup {
     /// Data directories of further stopped nodes of the cluster; each Raft group is read from the newest replica
     #[arg(long, value_name = "DIR", num_args = 1.., requires = "offline", conflicts_with = "verify")]
     pub merge: Vec<PathBuf>,
+    /// Encrypt an offline backup for this public key instead of the cluster's recipients; may be repeated
+    #[arg(long = "recipient", value_name = "KEY", requires = "offline", conflicts_with = "verify")]
+    pub recipients: Vec<String>,
     /// Check that an existing file is a complete and intact backup; needs no node
     #[arg(long, conflicts_with_all = ["offline", "without_shards"])]
     verify: bool,
@@ -75,16 +82,25 @@ impl Backup {
 
     fn take(self) -> Result<(), CliError> {
         let Self { file, without_shards, toolchains, target, .. } = self;
-        let bytes = create(&file, |out, _| {
-            let stream = client::stream(&target, "/backup", &BackupSelection { without_shards, toolchains })?;
-            Ok(receive(stream, out, Transfer::begin(None, !target.json))?)
+        let (bytes, is_encrypted) = create(&file, |out, _| {
+            let selection = BackupSelection { without_shards, toolchains };
+            let stream = client::stream(&target, encrypted_backup::ROUTE, &selection)?;
+            let content_type = stream.get_ref().headers().get(CONTENT_TYPE);
+            let is_encrypted = content_type.is_some_and(|value| value == encrypted_backup::CONTENT_TYPE);
+            let progress = Transfer::begin(None, !target.json);
+            let bytes = match is_encrypted {
+                true => receive_encrypted(stream, out, progress).context(NOT_WRITTEN)?,
+                false => receive(stream, out, progress)?,
+            };
+            Ok((bytes, is_encrypted))
         })?;
-        print(&target, &written(&file, bytes), &json!({ "file": file, "bytes": bytes }))
+        let json = json!({ "file": file, "bytes": bytes, "encrypted": is_encrypted });
+        print(&target, &written(&file, bytes, is_encrypted), &json)
     }
 }
 
-pub fn written(file: &Path, bytes: u64) -> String {
-    format!("{}: {}, contains secrets", file.display(), mb(bytes))
+pub fn written(file: &Path, bytes: u64, is_encrypted: bool) -> String {
+    format!("{}: {}, {}", file.display(), mb(bytes), if is_encrypted { "encrypted" } else { "contains secrets" })
 }
 
 pub fn folder_of(file: &Path) -> &Path {
@@ -134,6 +150,22 @@ fn receive(from: impl Read, to: &File, mut progress: Transfer) -> anyhow::Result
         progress.report("written", reader.bytes());
     }
     Ok(reader.bytes())
+}
+
+/// Copies an encrypted backup until the node says that it is complete. Returns its size.
+fn receive_encrypted(mut from: impl Read, mut to: &File, mut progress: Transfer) -> anyhow::Result<u64> {
+    let mut size = 0;
+    loop {
+        match Frame::read(&mut from).with_context(|| format!("backup is truncated after {size} bytes"))? {
+            Frame::Ciphertext(bytes) => {
+                to.write_all(&bytes)?;
+                size += bytes.len() as u64;
+                progress.report("written", size);
+            }
+            Frame::End => return Ok(size),
+            Frame::Aborted(reason) => bail!("backup was aborted: {reason}"),
+        }
+    }
 }
 
 /// A reader that copies everything it reads to a writer.
