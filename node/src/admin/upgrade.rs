@@ -25,10 +25,11 @@ use whisp_cluster::{
     raft::Groups,
     upgrade::FinalizeError,
 };
+use whisp_gateway::{Gateway, closed};
 
 use super::{AdminState, Done, Refusal};
 
-/// Maximum number of action names in a [`FinalizePlan`].
+/// Maximum number of names in each list of a [`FinalizePlan`].
 const MAX_LISTED: usize = 1000;
 
 /// Keys the digests of this process, so that users cannot choose action names that collide.
@@ -42,12 +43,18 @@ enum UpgradeError {
     List(#[from] EntityError),
     #[error("not finalized: the list of actions that would become public has changed; run the command again")]
     ListChanged,
+    #[error("not finalized: the list of addresses that would close has changed; run the command again")]
+    AddressesChanged,
+    #[error(
+        "not finalized: this closes addresses that your client cannot list; run the command with the node's version of whisp"
+    )]
+    AddressesNotShown,
 }
 
 impl actix_web::ResponseError for UpgradeError {
     fn status_code(&self) -> StatusCode {
         match self {
-            Self::ListChanged => StatusCode::BAD_REQUEST,
+            Self::ListChanged | Self::AddressesChanged | Self::AddressesNotShown => StatusCode::BAD_REQUEST,
             Self::Finalize(_) | Self::List(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -62,23 +69,33 @@ pub(crate) fn routes(config: &mut ServiceConfig) {
 }
 
 async fn show_plan(admin: Data<AdminState>) -> Result<Json<FinalizePlan>, UpgradeError> {
-    plan(&admin.nodes.groups).await.map(Json)
+    plan(&admin).await.map(Json)
 }
 
 async fn finalize(admin: Data<AdminState>, confirmation: Json<Confirmation>) -> Result<Json<Done>, UpgradeError> {
     let groups = &admin.nodes.groups;
-    if let Some(approved) = confirmation.public_actions {
-        // Users can export more actions while the prompt waits.
-        let now = plan(groups).await?.public_actions;
-        if now.count > 0 && now.digest != approved {
-            return Err(UpgradeError::ListChanged);
-        }
+    // Users can export more actions and add policies while the prompt waits.
+    if confirmation.public_actions.is_some() || !groups.has_level(closed::LEVEL) {
+        check_confirmation(&confirmation, &plan(&admin).await?)?;
     }
     groups.finalize().await?;
     Ok(Json(Done {}))
 }
 
-async fn plan(groups: &Groups) -> Result<FinalizePlan, UpgradeError> {
+fn check_confirmation(confirmation: &Confirmation, now: &FinalizePlan) -> Result<(), UpgradeError> {
+    let is_other = |list: &AffectedActions, approved: u64| list.count > 0 && list.digest != approved;
+    if confirmation.public_actions.is_some_and(|approved| is_other(&now.public_actions, approved)) {
+        return Err(UpgradeError::ListChanged);
+    }
+    match confirmation.closed_addresses {
+        Some(approved) if is_other(&now.closed_addresses, approved) => Err(UpgradeError::AddressesChanged),
+        None if now.closed_addresses.count > 0 => Err(UpgradeError::AddressesNotShown),
+        _ => Ok(()),
+    }
+}
+
+async fn plan(admin: &AdminState) -> Result<FinalizePlan, UpgradeError> {
+    let groups = &admin.nodes.groups;
     let level = groups.check_finalize().await?;
     let mut public_actions = AffectedActions::default();
     if level < Feature::WebActions.required_level() {
@@ -91,7 +108,19 @@ async fn plan(groups: &Groups) -> Result<FinalizePlan, UpgradeError> {
         capped_actions = list_actions(groups, |action| action.limits.instances.is_some_and(|cap| cap > 0)).await?;
         tagged_actions = list_actions(groups, whisp_entities::requirements::names_tags).await?;
     }
-    Ok(FinalizePlan { level, target_level: FeatureLevel::NEWEST, public_actions, capped_actions, tagged_actions })
+    let closed_addresses = match admin.gateway.clone().filter(|_| level < closed::LEVEL) {
+        Some(gateway) => list_addresses(gateway).await?,
+        None => AffectedActions::default(),
+    };
+    let target_level = FeatureLevel::NEWEST;
+    Ok(FinalizePlan { level, target_level, public_actions, capped_actions, tagged_actions, closed_addresses })
+}
+
+async fn list_addresses(gateway: Gateway) -> Result<AffectedActions, EntityError> {
+    let listed = task::blocking(move || gateway.closing_addresses()).await;
+    let addresses = listed.map_err(|error| EntityError::from(StoreError::Failed(error.to_string())))??;
+    let (count, digest) = (addresses.len(), DIGEST_KEY.hash_one(&addresses));
+    Ok(AffectedActions { count, digest, names: addresses.into_iter().take(MAX_LISTED).collect() })
 }
 
 async fn list_actions(groups: &Groups, is_affected: fn(&Action) -> bool) -> Result<AffectedActions, EntityError> {

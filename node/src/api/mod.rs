@@ -36,7 +36,7 @@ use whisp_public_api::routes::{ApiRoute, NodeRoute, RouteTable};
 
 pub use self::transport::{framing, metrics::HttpMetrics, serving::Serving};
 use self::{
-    ingress::{apps, dashboard, error_page, gateway, hooks, plain_http, request_log, web},
+    ingress::{apps, dashboard, error_page, gateway, hooks, identity, plain_http, request_log, web},
     openwhisk::{info, operations},
     request::{
         body::{Body, BodyBudget},
@@ -138,6 +138,8 @@ async fn answer_as(
     let under_api = request.uri().path().strip_prefix(BASE).filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let outcome = if is_uri_too_long(&request) {
         Err(ApiError::uri_too_long())
+    } else if let Err(error) = identity::check(&request, &state) {
+        Err(error)
     } else if let Some(token) = tls::challenge_token(&request) {
         Box::pin(tls::answer_challenge(token, &state)).await
     } else if plain_http::exposes_header(&request, &state) {

@@ -6,12 +6,37 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::{
-    DEFAULT_NAMESPACE,
+    DEFAULT_NAMESPACE, platform,
     problem::{Location, Problem},
     yaml::{self, Content, Node},
 };
 
 const WEB_PREFIX: &str = "/api/v1/web/";
+/// The member of a document, an operation or a request for an operation that can keep a protected action's own URL open.
+pub const OWN_URL: &str = "x-whisp-own-url";
+pub const OWN_URL_VALUES: [&str; 2] = ["closed", "open"];
+/// The member that says from which origins browsers may send cookies. Hosts allow all of them without it.
+const CREDENTIALS: &str = "x-whisp-credentials";
+const LISTED_ORIGINS: &str = "listed-origins";
+
+/// Makes the request for an operation deny credentials to other origins, if it creates the API.
+pub fn restrict_new_api(apidoc: &mut Value) {
+    if !platform::is_wsk() {
+        apidoc[CREDENTIALS] = LISTED_ORIGINS.into();
+    }
+}
+
+/// Denies credentials to other origins, if `document` admits all origins and does not say whether with credentials.
+pub fn restrict_document(document: &mut Value) {
+    let admits_all = |cors: &Value| cors["enabled"] == true && cors["origins"].is_null();
+    let is_undecided = document[CREDENTIALS].is_null()
+        && ["x-ibm-configuration", "x-gateway-configuration"]
+            .into_iter()
+            .any(|name| admits_all(&document[name]["cors"]));
+    if is_undecided {
+        restrict_new_api(document);
+    }
+}
 
 /// Parses the Swagger or OpenAPI file `name`.
 ///

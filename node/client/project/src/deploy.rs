@@ -8,6 +8,7 @@
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
 //! | `host_names` | Chooses and checks the host names of apps |
 //! | `advice` | Warns of what a valid plan probably does not intend |
+//! | `closing` | Orders the steps around the APIs that close their actions' own URLs |
 //! | `builds` | Plans plain actions with their builds |
 //! | `images` | Builds and uploads images |
 //! | `removal` | Plans deletions |
@@ -22,6 +23,7 @@ mod apply;
 mod apps;
 mod builds;
 mod check;
+mod closing;
 pub(crate) mod command;
 mod compare;
 mod hidden;
@@ -42,7 +44,7 @@ mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use whisp_client::Client;
+use whisp_client::{Client, commands::api::closed_actions};
 
 pub(crate) use self::apply::Safety;
 pub use self::report::{Change, Endpoint, Operation, Report};
@@ -182,6 +184,12 @@ impl Plan {
         removal.warnings.extend(plan.steps.iter().flat_map(|step| step.warnings.clone()));
         plan.warnings.append(&mut planner.warnings);
         plan.steps.sort_by_key(|step| step.change.entity);
+        closing::write_apis_first(
+            &mut plan.steps,
+            &planner.previews,
+            &planner.apis.unwrap_or_default(),
+            &host.namespace,
+        );
         plan.steps.append(&mut removal.steps);
         plan.warnings.append(&mut removal.warnings);
         Ok(plan)
@@ -206,16 +214,19 @@ pub(crate) fn namespace_problems(host: &Host, project: &Project) -> Vec<Problem>
     problems
 }
 
-/// The URLs of the project's web actions, apps and routes.
+/// The URLs of the project's web actions, apps and routes, except those that a policy closes.
 fn endpoints(host: &Host, project: &Project) -> Result<Vec<Endpoint>, Error> {
-    let web_actions = project.actions().filter(|action| action.web);
+    let has_web_actions = project.actions().any(|action| action.web);
+    let closed = if has_web_actions { closed_actions(&host.client)? } else { Vec::new() };
+    let is_closed = |name: &str| closed.iter().any(|it| it.action == host.own(name).to_string());
+    let web_actions = project.actions().filter(|action| action.web && !is_closed(action.name));
     let mut endpoints: Vec<Endpoint> =
         web_actions.map(|action| Endpoint { name: action.name.to_owned(), url: host.web_url(action.name) }).collect();
     let mut apps = project.entities.iter().filter(|entity| entity.app().is_some()).peekable();
     if apps.peek().is_some() {
         let hosts = Hosts::read(host)?;
         for name in apps.map(|app| &app.name) {
-            endpoints.extend(hosts.of(name).map(|claim| Endpoint { name: name.clone(), url: claim.url.clone() }));
+            endpoints.extend(hosts.open_urls(name).map(|url| Endpoint { name: name.clone(), url: url.to_owned() }));
         }
     }
     let gateway_entities =

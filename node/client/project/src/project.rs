@@ -337,6 +337,8 @@ pub(crate) struct Route {
     pub response: String,
     /// The action's `require-whisk-auth`, or null.
     pub secret: Value,
+    /// `open` or `closed`; `None` leaves it to the API's document.
+    pub own_url: Option<&'static str>,
 }
 
 /// The name of the entity for an API's operation.

@@ -1,7 +1,7 @@
 //! Reads the operations of a gateway's Swagger documents, and moves such documents between hosts and namespaces.
 
 use serde_json::Value;
-use whisp_api_spec::swagger::{ANY, ANY_KEY};
+use whisp_api_spec::swagger::{ANY, ANY_KEY, OWN_URL};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, route_name};
 
@@ -39,6 +39,11 @@ impl Operation<'_> {
     /// The extension of the action's URL.
     pub fn response(&self) -> Option<&str> {
         Some(self.body["x-openwhisk"]["url"].as_str()?.rsplit_once('.')?.1)
+    }
+
+    /// The operation's own setting, without that of its document.
+    pub fn own_url(&self) -> Option<&str> {
+        self.body[OWN_URL].as_str()
     }
 
     /// The `require-whisk-auth` secret that the gateway sends, or null.

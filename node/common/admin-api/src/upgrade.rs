@@ -16,9 +16,12 @@ pub struct FinalizePlan {
     /// Those whose annotation `invoker-resources` takes effect.
     #[serde(default)]
     pub tagged_actions: AffectedActions,
+    /// The addresses that the key and token policies of APIs close.
+    #[serde(default)]
+    pub closed_addresses: AffectedActions,
 }
 
-/// The actions whose behaviour finalizing changes.
+/// The actions, or their addresses, whose behaviour finalizing changes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct AffectedActions {
     pub count: usize,
@@ -33,6 +36,10 @@ pub struct AffectedActions {
 pub struct Confirmation {
     /// The digest of the list that the operator approved; `None` approves any list.
     pub public_actions: Option<u64>,
+    /// The digest of the addresses that the operator was shown. `None` approves only an empty list, because the client of
+    /// release 0.7.0 shows none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closed_addresses: Option<u64>,
 }
 
 /// The member `upgrade` of `whisp status --json`.

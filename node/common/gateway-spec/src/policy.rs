@@ -45,12 +45,6 @@ pub struct OperationPolicy {
 }
 
 impl OperationPolicy {
-    /// Whether it can reject a request.
-    #[doc(hidden)]
-    pub fn restricts(&self) -> bool {
-        !self.limits.is_empty() || self.requires_credentials()
-    }
-
     pub(crate) fn requires_credentials(&self) -> bool {
         let is_open = |required: &Requirement| required.key.is_none() && required.token.is_none();
         !self.requirements.is_empty() && !self.requirements.iter().any(is_open)
@@ -121,7 +115,7 @@ impl ApiPolicy {
     }
 }
 
-/// Whether actions trust this header to come from the gateway, so that a caller's value must be dropped.
+/// Whether actions trust this header to come from the gateway, so that a caller must not set it.
 pub fn is_identity_header(lower_case_name: &str) -> bool {
     lower_case_name == KEY_ID_HEADER || lower_case_name.starts_with("x-oidc-")
 }

@@ -32,7 +32,7 @@ pub fn preview(
             let mut swagger = match stored {
                 // Editing relies on the types of a compiled document, and this one may come from any host.
                 Some(swagger) => storable(&swagger, &namespace).map(|_| swagger)?,
-                None => edit::new_document(&paths::base_path(&api)?, title.as_ref().unwrap_or(&api)),
+                None => edit::new_document(&paths::base_path(&api)?, title.as_ref().unwrap_or(&api), &endpoint),
             };
             edit::add(&mut swagger, &endpoint);
             swagger

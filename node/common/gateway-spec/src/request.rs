@@ -3,7 +3,9 @@
 use protocol::{EntityName, EntityPath, FullyQualifiedName};
 use serde_json::Value;
 
-use crate::swagger::{self, ResponseType, edit::Endpoint, import::normalize, target::WEB_PREFIX};
+use crate::swagger::{
+    self, CREDENTIALS, OWN_URL, OwnUrl, ResponseType, edit::Endpoint, import::normalize, target::WEB_PREFIX,
+};
 
 /// A parsed JSON object takes about 700 bytes, however short its text is.
 pub(crate) const MAX_OBJECTS: usize = 50_000;
@@ -80,6 +82,8 @@ fn endpoint(apidoc: &Value, response_type: &str, namespace: &EntityName, origin:
             .ok_or_else(|| format!("The response type '{response_type}' is not one of http, json, html, svg, text."))?,
         secret: action["secureKey"].clone(),
         origin: origin.to_owned(),
+        own_url: OwnUrl::parse(&apidoc[OWN_URL])?,
+        credentials: apidoc[CREDENTIALS].clone(),
     };
     let title = (!is_missing(&apidoc["apiName"])).then(|| text(apidoc, "apiName")).transpose()?.map(str::to_owned);
     Ok(Form::Endpoint { api: text(apidoc, "gatewayBasePath")?.to_owned(), title, endpoint: Box::new(endpoint) })

@@ -5,7 +5,8 @@
 //! - `assembly`: the steps in `x-ibm-configuration`, which name each operation's action.
 //! - `target`: web action URLs.
 //! - `spellings`: paths that an app may read as another operation's.
-//! - `cors`: the CORS setting.
+//! - `cors`: the CORS settings.
+//! - `own_url`: the targets whose other addresses a policy closes.
 //! - `edit`: adding and removing single operations.
 //! - `protection`: which policies outlast a change, and the warnings about those that end.
 //!
@@ -16,6 +17,7 @@ mod cors;
 pub mod edit;
 pub mod import;
 mod openapi;
+mod own_url;
 pub mod paths;
 #[doc(hidden)]
 pub mod protection;
@@ -31,7 +33,8 @@ use serde_json::{Map, Value};
 
 use self::{assembly::Assembly, spellings::Spellings};
 pub use self::{
-    cors::Cors,
+    cors::{CREDENTIALS, Cors},
+    own_url::{OWN_URL, OwnUrl},
     target::{Backend, ResponseType},
 };
 use crate::{
@@ -84,6 +87,7 @@ pub struct Operation {
     /// `None` if the document names no action, which OpenWhisk allows.
     pub backend: Option<Backend>,
     pub policy: Arc<OperationPolicy>,
+    own_url: OwnUrl,
 }
 
 impl Definition {
@@ -96,10 +100,11 @@ impl Definition {
         let base_path = paths::base_path(text(&swagger["basePath"], "basePath")?)?;
         let configuration = configuration(swagger)?;
         let assembly = Assembly::parse(&configuration["assembly"], namespace)?;
+        let own_url = OwnUrl::parse(&swagger[OWN_URL])?.unwrap_or(OwnUrl::Closed);
         let mut definition = Self {
             title: title(&swagger["info"], &base_path)?,
             base_path: base_path.into(),
-            cors: Cors::parse(&configuration["cors"])?,
+            cors: Cors::parse(&configuration["cors"], &swagger[CREDENTIALS])?,
             policy: ApiPolicy::parse(swagger).map_err(|error| error.to_string())?,
             operations: Vec::new(),
             segments: 0,
@@ -129,9 +134,12 @@ impl Definition {
                     greedy.push((template[..template.len() - 1].to_vec(), definition.operations.len()));
                 }
                 let (name, policy) = (format!("{method} {path}").into(), definition.policy.operation(path, verb));
-                definition.add(&template, Operation { name, method, backend, policy })?;
+                let own_url = OwnUrl::parse(&operation[OWN_URL])?.unwrap_or(own_url);
+                definition.add(&template, Operation { name, method, backend, policy, own_url })?;
             }
         }
+        let is_protected = |index: &usize| definition.operations[*index].policy.requires_credentials();
+        let protected: Vec<_> = routes.iter().filter(|(_, index)| is_protected(index)).cloned().collect();
         // Whoever routes everything below a path means its root too, as for an app's home page.
         for (parent, index) in greedy {
             let indexes = definition.router.entry(&parent);
@@ -141,7 +149,7 @@ impl Definition {
             }
         }
         if definition.operations.windows(2).any(|pair| !Arc::ptr_eq(&pair[0].policy, &pair[1].policy)) {
-            definition.spellings = Some(Spellings::new(&routes));
+            definition.spellings = Some(Spellings::new(&routes, &protected));
         }
         Ok(definition)
     }
@@ -150,7 +158,10 @@ impl Definition {
     #[doc(hidden)]
     pub fn is_ambiguous(&self, path: &str, matched: &Operation) -> bool {
         let is_matched = |index: usize| self.operations[index].name == matched.name;
-        self.spellings.as_ref().is_some_and(|spellings| !spellings.agree(path, is_matched))
+        self.spellings.as_ref().is_some_and(|spellings| {
+            !spellings.agree(path, is_matched)
+                || (!matched.policy.requires_credentials() && spellings.is_alias_of_protected_page(path))
+        })
     }
 
     fn add(&mut self, template: &[Segment], operation: Operation) -> Result<(), String> {

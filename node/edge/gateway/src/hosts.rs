@@ -8,7 +8,7 @@ mod manage;
 mod names;
 pub(crate) mod stored;
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use protocol::{EntityName, FullyQualifiedName};
 
@@ -18,7 +18,7 @@ pub use self::{
     names::{DEFAULT_APPS_DOMAIN, HostNames, parse_apps_domain},
     stored::{CLAIMS, Claim},
 };
-use crate::{Definition, Gateway};
+use crate::Gateway;
 
 /// What serves a host name that is reserved for apps.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,26 +69,5 @@ impl Gateway {
     /// The labels and domains that lead to actions of `namespace`, sorted.
     pub fn hosts(&self, namespace: &EntityName) -> Vec<(String, Arc<FullyQualifiedName>)> {
         self.0.table.hosts(namespace)
-    }
-
-    /// A warning for each host name through which callers can avoid the policies of an API of `namespace`, if
-    /// `is_selected` for the host and the API's base path.
-    pub fn bypass_warnings(&self, namespace: &EntityName, is_selected: impl Fn(&str, &str) -> bool) -> Vec<String> {
-        let (hosts, mut warnings) = (self.hosts(namespace), Vec::new());
-        for api in self.apis(namespace) {
-            let Definition { base_path, operations, .. } = &api.definition;
-            let restricted = operations.iter().filter(|operation| operation.policy.restricts());
-            let guarded: HashSet<_> = restricted.filter_map(|it| Some(&it.backend.as_ref()?.action)).collect();
-            let open =
-                hosts.iter().filter(|(host, action)| guarded.contains(&**action) && is_selected(host, base_path));
-            warnings.extend(open.map(|(host, action)| {
-                format!(
-                    "The policies of the API {base_path} do not apply to {}, where anyone can reach the app /{action}. \
-                     To close that way, run `whisp app host remove {host}`.",
-                    self.0.names.full_name(host)
-                )
-            }));
-        }
-        warnings
     }
 }

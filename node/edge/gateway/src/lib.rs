@@ -6,6 +6,7 @@
 //! | `manage` | creating, reading and deleting APIs |
 //! | `stored` | the replicated documents |
 //! | `table` | the routing table in memory |
+//! | [`closed`] | the own URLs and host names that policies close |
 //! | [`domains`] | custom host names |
 //! | `hosts` | the host names of apps |
 //! | [`policy`] | keys, tokens, rate limits and sharing |
@@ -15,6 +16,7 @@
 //!
 //! Source: apache/openwhisk `core/routemgmt`, apache/openwhisk-apigateway.
 
+pub mod closed;
 mod compat;
 pub mod domains;
 mod error;

@@ -25,7 +25,9 @@ use whisp_cluster::{
 };
 
 use crate::{
-    Creation, Definition, Gateway, GatewayError, domains,
+    Creation, Definition, Gateway, GatewayError,
+    closed::Change,
+    domains,
     error::blocking,
     gateway::select,
     hosts,
@@ -81,7 +83,8 @@ impl Gateway {
         Ok(Turn { caller: caller.clone(), _lock: lock.lock_owned().await })
     }
 
-    /// Creates, extends or replaces an API of the caller's namespace. Returns it, and warnings about policies that ended.
+    /// Creates, extends or replaces an API of the caller's namespace. Returns it, and warnings about policies that ended and
+    /// addresses that close or open.
     ///
     /// # Errors
     /// [`GatewayError`]; the API stays as it was, unless the outcome of a proposal is unknown.
@@ -119,8 +122,9 @@ impl Gateway {
         self.change(caller, move |gateway, apis| {
             let replaced = apis.definition(gateway, &definition.base_path);
             let warnings = replaced.map(|replaced| protection::replacement_warnings(&replaced, &definition));
+            let (txn, of_addresses) = apis.put(gateway, &swagger)?;
             let api = Exported { base_path: definition.base_path.to_string(), swagger: swagger.to_string() };
-            Ok((apis.put(gateway, &swagger)?, (api, warnings.unwrap_or_default())))
+            Ok((txn, (api, [warnings.unwrap_or_default(), of_addresses].concat())))
         })
         .await
     }
@@ -137,16 +141,17 @@ impl Gateway {
                 Some((key, stored)) => (split_key(key).1.to_owned(), stored.value.swagger(key, &gateway.0.key)?),
                 None => {
                     let base_path = paths::base_path(&api)?;
-                    let swagger = edit::new_document(&base_path, title.as_ref().unwrap_or(&api));
+                    let swagger = edit::new_document(&base_path, title.as_ref().unwrap_or(&api), &endpoint);
                     (base_path, swagger)
                 }
             };
             edit::add(&mut swagger, &endpoint);
-            let txn = apis.put(gateway, &swagger)?;
+            let (txn, of_addresses) = apis.put(gateway, &swagger)?;
             let definitions =
                 apis.definition(gateway, &base_path).zip(Definition::compile(&swagger, &apis.namespace).ok());
             let warnings = definitions.map(|(before, after)| protection::replacement_warnings(&before, &after));
-            Ok((txn, (Exported { base_path, swagger: swagger.to_string() }, warnings.unwrap_or_default())))
+            let warnings = [warnings.unwrap_or_default(), of_addresses].concat();
+            Ok((txn, (Exported { base_path, swagger: swagger.to_string() }, warnings)))
         })
         .await
     }
@@ -163,7 +168,7 @@ impl Gateway {
             let entry = apis.find(&removal.api)?.ok_or_else(|| format!("API '{}' does not exist.", removal.api))?;
             match &removal.path {
                 Some(path) => apis.delete_operations(gateway, entry, path, removal.method.as_deref()),
-                None => Ok((apis.delete(&gateway.0.groups, &entry.0, &entry.1.value)?, Vec::new())),
+                None => apis.delete_with_warnings(gateway, entry),
             }
         })
         .await
@@ -295,9 +300,12 @@ impl StoredApis {
         Definition::compile(&stored.value.swagger(key, &gateway.0.key).ok()?, &self.namespace).ok()
     }
 
-    /// Validates `swagger` and stores it under its base path.
-    fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<MetaTxn, GatewayError> {
-        let (json, Definition { base_path, title, segments, needs_level_3, .. }) = storable(swagger, &self.namespace)?;
+    /// Validates `swagger` and stores it under its base path. Also returns the warnings about addresses that close or open.
+    fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<(MetaTxn, Vec<String>), GatewayError> {
+        let (json, after) = storable(swagger, &self.namespace)?;
+        let warnings =
+            Change { gateway, namespace: &self.namespace, base_path: &after.base_path, after: Some(&after) }.check()?;
+        let Definition { base_path, title, segments, needs_level_3, .. } = after;
         if needs_level_3 {
             let what_needs = "The method ANY, greedy paths and 'x-scope-claim' need";
             gateway.0.groups.require_level(FeatureLevel::V3, what_needs).map_err(|error| error.to_string())?;
@@ -328,14 +336,14 @@ impl StoredApis {
         }
         let mut txn = self.recount(all().count());
         txn.ops.push(api.put(&key));
-        Ok(txn)
+        Ok((txn, warnings))
     }
 
     /// Deletes one operation of `path`, or all of them. Also returns the warnings for the caller.
     fn delete_operations(
         &self,
         gateway: &Gateway,
-        (key, stored): &Entry,
+        entry @ (key, stored): &Entry,
         path: &str,
         method: Option<&str>,
     ) -> Result<(MetaTxn, Vec<String>), GatewayError> {
@@ -345,7 +353,7 @@ impl StoredApis {
         edit::remove(&mut after, path, method)?;
         let mut warnings = Vec::new();
         // Only an API with a key policy can gain a key or a share, so none can appear in an API that is deleted here.
-        let txn = if protection::has_operations(&after) {
+        let (txn, of_addresses) = if protection::has_operations(&after) {
             protection::check_remaining(&before, &after)?;
             self.put(gateway, &after)?
         } else if protection::has_api_policies(&after) || policy::has_keys_or_shares(groups, &id)? {
@@ -357,10 +365,21 @@ impl StoredApis {
             ));
             self.put(gateway, &after)?
         } else {
-            self.delete(groups, key, &stored.value)?
+            self.delete_with_warnings(gateway, entry)?
         };
         warnings.extend(protection::deletion_warning(&before, &after));
+        warnings.extend(of_addresses);
         Ok((txn, warnings))
+    }
+
+    /// [`Self::delete`], with the warnings about addresses that open.
+    fn delete_with_warnings(
+        &self,
+        gateway: &Gateway,
+        (key, stored): &Entry,
+    ) -> Result<(MetaTxn, Vec<String>), GatewayError> {
+        let change = Change { gateway, namespace: &self.namespace, base_path: split_key(key).1, after: None };
+        Ok((self.delete(&gateway.0.groups, key, &stored.value)?, change.check()?))
     }
 
     /// Deletes an API with its keys.

@@ -2,7 +2,7 @@
 
 use std::{
     borrow::Cow,
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     ops::ControlFlow,
     sync::{
         Arc,
@@ -19,6 +19,7 @@ use whisp_api_spec::swagger::{ANY, Definition, Operation, paths::MAX_SEGMENTS};
 use whisp_cluster::data_key::DataKey;
 
 use crate::{
+    closed::ClosedTargets,
     domains::Grant,
     hosts::{AppHost, Claim, HostNames, Route, stored::CLAIMS},
     policy::ApiId,
@@ -72,6 +73,7 @@ pub(crate) struct RoutingTable {
     has_domains: AtomicBool,
     /// The same for the host names of apps.
     has_hosts: AtomicBool,
+    pub closed: ClosedTargets,
     routes: Gauge,
     reader: MetaReader,
     key: DataKey,
@@ -91,7 +93,8 @@ impl RoutingTable {
     /// An empty table, which loads itself when it observes [`MetaChange::Reset`].
     pub fn new(reader: MetaReader, key: DataKey, routes: Gauge) -> Self {
         let (has_domains, has_hosts) = Default::default();
-        Self { state: RwLock::default(), has_domains, has_hosts, routes, reader, key }
+        let closed = ClosedTargets::new(reader.clone());
+        Self { state: RwLock::default(), has_domains, has_hosts, closed, routes, reader, key }
     }
 
     /// Finds the longest match for an undecoded `path` among the APIs of `namespace`. Of equally long ones, the one
@@ -132,6 +135,12 @@ impl RoutingTable {
 
     pub fn has_apis(&self, namespace: &str) -> bool {
         self.state.read().apis.contains_key(namespace)
+    }
+
+    /// The namespaces that have APIs.
+    pub fn namespaces(&self) -> Vec<EntityName> {
+        let state = self.state.read();
+        state.apis.values().filter_map(|apis| Some(apis.values().next()?.namespace.clone())).collect()
     }
 
     /// The APIs of `namespace`, by base path.
@@ -189,14 +198,23 @@ impl RoutingTable {
 
     /// Follows what was applied. Documents are compiled outside the lock, so that calls do not wait for that.
     pub fn observe(&self, changes: &[MetaChange]) {
+        // The namespaces whose closed actions may have changed.
+        let mut affected = HashSet::new();
         for change in changes {
             match change {
                 MetaChange::Put { key: MetaKey::Document(Table::APIS, key), revision, value } => {
                     let api = self.compile(key, *revision, value);
                     self.update(|state| state.set_api(key, api));
+                    affected.extend(EntityName::new(split_key(key).0));
                 }
                 MetaChange::Deleted(MetaKey::Document(Table::APIS, key)) => {
                     self.update(|state| state.set_api(key, None));
+                    affected.extend(EntityName::new(split_key(key).0));
+                }
+                MetaChange::Put { key: MetaKey::Entity(name), .. } | MetaChange::Deleted(MetaKey::Entity(name))
+                    if self.closed.depends_on(name) =>
+                {
+                    affected.insert(name.path.namespace.clone());
                 }
                 MetaChange::Put { key: MetaKey::Document(Table::DOMAINS, domain), value, .. } => {
                     self.update(|state| state.set_domain(domain, Some(value)));
@@ -216,9 +234,13 @@ impl RoutingTable {
                         State::default()
                     });
                     self.update(|state| std::mem::replace(state, loaded));
+                    affected.extend(self.namespaces().into_iter().chain(self.closed.namespaces()));
                 }
                 _ => {}
             }
+        }
+        for namespace in affected {
+            self.closed.update(&namespace, &self.apis(&namespace));
         }
     }
 

@@ -14,7 +14,9 @@ use protocol::{
 };
 use serde_json::json;
 use whisp_gateway::{Api, Gateway, Operation, policy::KeyId};
-use whisp_public_api::bodies::apis::{ApiCalls, ApiLatency, ApiResponse, ApiSeries, ApiUsage, ApiUsageRow};
+use whisp_public_api::bodies::apis::{
+    ApiCalls, ApiLatency, ApiResponse, ApiSeries, ApiUsage, ApiUsageRow, ClosedAction,
+};
 
 use crate::api::{
     ingress::gateway::origin,
@@ -25,7 +27,7 @@ const LOG_TARGET: &str = "node::api::gateway::reports";
 const DEFAULT_LOG_LIMIT: u32 = 50;
 const MAX_LOG_LIMIT: u32 = 1000;
 
-/// 200 the APIs as they are served, without secrets · 403.
+/// 200 the APIs as they are served, without secrets, and the actions that they close · 403.
 pub fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let gateway = &call.state.services()?.gateway;
@@ -48,7 +50,10 @@ pub fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError
         })
     };
     let apis: Vec<_> = gateway.apis(&namespace).iter().map(|api| described(api)).collect();
-    Ok(respond::ok(&json!({ "apis": apis, "domains": domains })))
+    let closed = gateway.closed_actions(&namespace).into_iter();
+    let closed: Vec<_> =
+        closed.map(|(action, api)| ClosedAction { action: format!("/{action}"), api: api.to_string() }).collect();
+    Ok(respond::ok(&json!({ "apis": apis, "domains": domains, "closed": closed })))
 }
 
 /// `?since=&upto=&interval=&group=&api=&operation=&key=`: 200 totals per period and group · 400 · 403 · 503.

@@ -131,6 +131,7 @@ impl<'a> Hosts<'a> {
         let host =
             |host: &str| HostUrl { host: host.to_owned(), url: url::of(self.call.request(), self.gateway, host) };
         let hosts: Vec<_> = own.map(|(name, _)| host(name)).collect();
+        let closed_by = self.gateway.closing_api(&name, &name).map(|api| api.to_string());
         Some(AppSummary {
             name: short_name(&name),
             namespace: name.path.namespace.to_string(),
@@ -138,8 +139,9 @@ impl<'a> Hosts<'a> {
             kind: action.exec.kind().to_owned(),
             version: action.version.to_string(),
             updated: action.updated_ms,
-            url: hosts.first().map(|host| host.url.clone()),
+            url: hosts.first().filter(|_| closed_by.is_none()).map(|host| host.url.clone()),
             hosts,
+            closed_by,
             ..AppSummary::default()
         })
     }

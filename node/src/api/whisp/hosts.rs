@@ -44,7 +44,9 @@ pub async fn put(call: &Call, namespace: EntityName, host: &str, body: &mut Body
     let turn = gateway.turn(&call.caller).await.map_err(HostError::from)?;
     let host = gateway.bind_host(turn, host, action.clone()).await?;
     let (name, shown) = (gateway.host_names().full_name(&host), shown(call, gateway, &host, &action));
-    let mut warnings = gateway.bypass_warnings(&call.caller.namespace, |other, _| other == host);
+    let mut warnings = Vec::from_iter(shown.closed_by.as_ref().map(|api| {
+        format!("The policy of the API {api} closes the host name {name}. To open it, set x-whisp-own-url to 'open'.")
+    }));
     if api_domains.contains(&name) && gateway.has_apis(call.caller.namespace.as_str()) {
         warnings.push(format!(
             "{name} now serves only the app {}. The namespace's APIs, which it served before, remain under /api/{}/ on \
@@ -94,6 +96,7 @@ fn shown(call: &Call, gateway: &Gateway, host: &str, action: &FullyQualifiedName
         action: short_name(action),
         url: url::of(call.request(), gateway, host),
         is_local: url::is_local(gateway.host_names(), host),
+        closed_by: gateway.closing_api(action, action).map(|api| api.to_string()),
         ..HostClaim::default()
     }
 }

@@ -5,7 +5,9 @@
 //! | `api/management.rs` | the calls to `/whisk.system/apimgmt`, and the operations in their documents |
 //! | `api/create.rs`, `api/list.rs` | `create` and `list` |
 //! | `api/keys.rs`, `api/reports.rs` | `key`, `usage` and `logs`, which only a Whisp host has |
+//! | `api/closed.rs` | the actions that policies close, for the commands that print URLs |
 
+mod closed;
 mod create;
 mod keys;
 mod list;
@@ -15,6 +17,7 @@ pub(super) mod reports;
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
+pub use self::closed::closed_actions;
 use self::management::{Selection, general};
 use crate::{Connection, Error, Method, output};
 

@@ -38,7 +38,9 @@ impl Finalize {
         }
         // Once the level is committed, the remaining steps change nothing that needs consent.
         let is_raised = plan.level >= plan.target_level;
-        let mut confirmation = Confirmation { public_actions: None };
+        // A node of an earlier release refuses this member.
+        let closed_addresses = (plan.target_level >= FeatureLevel::V8).then_some(plan.closed_addresses.digest);
+        let mut confirmation = Confirmation { public_actions: None, closed_addresses };
         if !is_raised {
             let (summary, can_ask) = (summary(&plan), io::stdin().is_terminal());
             if !yes && !can_ask {
@@ -61,7 +63,7 @@ impl Finalize {
 }
 
 fn summary(plan: &FinalizePlan) -> String {
-    let FinalizePlan { level, target_level, public_actions, capped_actions, tagged_actions } = plan;
+    let FinalizePlan { level, target_level, public_actions, capped_actions, tagged_actions, closed_addresses } = plan;
     let mut text = format!(
         "Finalizing raises the feature level from {level} to {target_level}. \
          It cannot be undone: older versions can no longer run in this cluster.\n"
@@ -74,6 +76,11 @@ fn summary(plan: &FinalizePlan) -> String {
         text += "These actions have the annotation `invoker-resources`. They begin to prefer nodes with those tags, and \
                  require them from their next update:\n";
         text += &list(tagged_actions);
+    }
+    if closed_addresses.count > 0 {
+        text += "These addresses bypass the key or token policy of an API, and begin to answer 403. To keep one open, its \
+                 owner sets `x-whisp-own-url: open` in that API:\n";
+        text += &list(closed_addresses);
     }
     if public_actions.count == 0 {
         return text + "No action becomes public.\n";
@@ -101,5 +108,7 @@ fn outcome(plan: &FinalizePlan, finalized: bool) -> Value {
         "capped_action_count": plan.capped_actions.count,
         "tagged_actions": plan.tagged_actions.names,
         "tagged_action_count": plan.tagged_actions.count,
+        "closed_addresses": plan.closed_addresses.names,
+        "closed_address_count": plan.closed_addresses.count,
     })
 }

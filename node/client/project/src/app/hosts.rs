@@ -72,6 +72,16 @@ impl Hosts {
         self.0.iter().filter(move |claim| claim.action == app)
     }
 
+    /// The URLs of the host names of `app`, unless a policy closes them.
+    pub fn open_urls<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a str> {
+        self.of(app).filter(|claim| claim.closed_by.is_none()).map(|claim| claim.url.as_str())
+    }
+
+    /// What to say instead of the access, if a policy closes the host names of `app`.
+    pub fn closure(&self, app: &str) -> Option<String> {
+        self.of(app).find_map(|claim| claim.closed_by.as_deref()).map(closed_by)
+    }
+
     /// The names that a deployment of `app` must claim, or why it must not proceed. Only a new app has a `default`: an
     /// existing one that has no host name is private on purpose.
     pub fn missing(
@@ -118,6 +128,11 @@ impl Hosts {
     pub fn local_note(&self, app: &str) -> Option<&'static str> {
         (self.of(app).next().is_some() && self.of(app).all(|claim| claim.is_local)).then_some(LOCAL)
     }
+}
+
+/// Stands in for the URL of a host name that the policy of the API `base_path` closes.
+pub(super) fn closed_by(base_path: &str) -> String {
+    format!("closed by the API {base_path}")
 }
 
 const LOCAL: &str =
@@ -273,7 +288,8 @@ fn list(connection: &Connection) -> Result<(), crate::Error> {
             HostCertificate::Delayed { .. } => "delayed",
             HostCertificate::Ready => "ready",
         });
-        [cell(&host.host), cell(&host.action), cell(&host.url), cell(&certificate)]
+        let url = host.closed_by.as_deref().map_or_else(|| host.url.clone(), closed_by);
+        [cell(&host.host), cell(&host.action), cell(&url), cell(&certificate)]
     };
     let columns = if hosts.iter().any(|host| host.certificate.is_some()) { 4 } else { 3 };
     print_table(
@@ -303,6 +319,9 @@ fn add(connection: &Connection, app: &str, name: &str, force: bool) -> Result<()
     certificates::wait(&host, &[&app]).iter().for_each(output::warning);
     if connection.json {
         return Ok(output::json(&claimed)?);
+    }
+    if claimed.closed_by.is_some() {
+        return Ok(output::ok(format_args!("app {} has the host name {}", bold(&app), cell(&claimed.host)))?);
     }
     output::ok(format_args!("app {} is at {}", bold(&app), cell(&claimed.url)))?;
     output::stderr_line(&ingress::AccessNote::read(&host, &Hosts::read(&host)?, &app)?.text);

@@ -89,7 +89,8 @@ pub(crate) struct AccessNote {
 impl AccessNote {
     pub fn read(host: &Host, hosts: &Hosts, app: &str) -> Result<Self, Error> {
         let settings = read(host, app)?.settings;
-        let text = one_line(&format!("Access to {app}: {}.", describe(settings, hosts.has_certificate(app))));
+        let access = hosts.closure(app).unwrap_or_else(|| describe(settings, hosts.has_certificate(app)));
+        let text = one_line(&format!("Access to {app}: {access}."));
         Ok(Self { app: app.to_owned(), access: settings.access, text })
     }
 }

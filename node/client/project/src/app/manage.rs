@@ -144,9 +144,10 @@ fn print_summary(
     let (settings, limits) = (&app["settings"], &app["limits"]);
     let joined = |texts: Vec<String>| if texts.is_empty() { "none".to_owned() } else { texts.join(", ") };
     let items = |member: &str| app[member].as_array().into_iter().flatten();
+    let urls = || joined(summary.hosts.iter().map(|host| cell(&host.url)).collect());
     let mut rows = vec![
         ("name", cell(&summary.name)),
-        ("url", joined(summary.hosts.iter().map(|host| cell(&host.url)).collect())),
+        ("url", summary.closed_by.as_deref().map_or_else(urls, |api| cell(&super::hosts::closed_by(api)))),
         ("version", format!("{}, of {}", status::versions(summary), time_cell(summary.updated))),
     ];
     rows.extend(status::rows(summary));

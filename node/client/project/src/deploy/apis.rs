@@ -1,9 +1,10 @@
 //! Decides how routes and Swagger documents must be written, and whether the gateway would accept them.
 
 use serde_json::{Value, json};
+use whisp_api_spec::swagger::CREDENTIALS;
 use whisp_client::{
     Error,
-    swagger::{foreign_targets, path_parameters},
+    swagger::{OWN_URL, foreign_targets, path_parameters, restrict_document, restrict_new_api},
 };
 
 use super::{
@@ -29,6 +30,7 @@ impl Planner<'_> {
                 ("action", stored.action_in(&host.namespace).as_ref() != Some(&route.action.name)),
                 ("response", stored.response() != Some(route.response.as_str())),
                 ("secret", as_text(stored.secret().clone()) != as_text(route.secret.clone())),
+                ("own-url", stored.own_url() != route.own_url),
             ];
             differences.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()).collect()
         });
@@ -50,6 +52,10 @@ impl Planner<'_> {
         if !route.secret.is_null() {
             apidoc["action"]["secureKey"] = route.secret.clone();
         }
+        if let Some(state) = route.own_url {
+            apidoc[OWN_URL] = state.into();
+        }
+        restrict_new_api(&mut apidoc);
         let parameters = path_parameters(&route.path);
         if !parameters.is_empty() {
             apidoc["pathParameters"] = parameters.into();
@@ -64,11 +70,12 @@ impl Planner<'_> {
 
     pub(super) fn api(&mut self, entity: &Entity, document: &Value) -> Result<Option<Step>, Error> {
         let host = self.host;
-        let digest = Some(marker::digest("", document));
-        let marker = Marker { name: self.project.declared_name.clone(), digest, ..Marker::default() };
-        let warnings = foreign_targets(document, &host.namespace);
-        self.warnings.extend(warnings.into_iter().map(|warning| entity.at.problem(warning).to_string()));
         let mut document = document.clone();
+        restrict_document(&mut document);
+        let digest = Some(marker::digest("", &document));
+        let marker = Marker { name: self.project.declared_name.clone(), digest, ..Marker::default() };
+        let warnings = foreign_targets(&document, &host.namespace);
+        self.warnings.extend(warnings.into_iter().map(|warning| entity.at.problem(warning).to_string()));
         swagger::retarget(&mut document, "_", &host.namespace, host.client.first_host());
         document[SWAGGER_MARKER] = json!(marker);
         let details = self.stored_document(&entity.name)?.map(|stored| {
@@ -76,7 +83,8 @@ impl Planner<'_> {
             // The host adds members to a document, and rewrites the ones that are not compared here.
             let is_same = has_same_operations
                 && Marker::read(stored.get(SWAGGER_MARKER)) == marker
-                && ["paths", "security", "x-ibm-configuration", "x-gateway-configuration"]
+                && stored[OWN_URL] == document[OWN_URL]
+                && [CREDENTIALS, "paths", "security", "x-ibm-configuration", "x-gateway-configuration"]
                     .into_iter()
                     .all(|member| contains(&stored[member], &document[member]));
             Vec::from_iter((!is_same).then(|| "document".to_owned()))

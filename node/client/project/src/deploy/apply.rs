@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use whisp_client::{output, platform};
 
 use super::{
-    Operation, Plan, Report,
+    Operation, Plan, Report, closing,
     interruption::Interruption,
     load_checks::{self, Failure, LoadChecks},
     restore::Journal,
@@ -90,18 +90,21 @@ impl<'a> Execution<'a> {
         Ok(())
     }
 
-    /// Returns the number of new packages and actions that can be created without replacing anything.
+    /// Returns the number of new packages and actions that can be created without replacing anything, with the APIs
+    /// that close them.
     fn move_creations_first(&mut self, failures: &[Failure]) -> usize {
         let steps = &mut self.plan.steps;
         let updates = steps.iter().filter(|step| step.change.operation == Operation::Update);
         let packages = updates.filter(|step| step.change.entity == EntityKind::Package);
         let outdated: BTreeSet<String> = packages.map(|step| step.change.name.clone()).collect();
-        let is_early = |Step { change, .. }: &Step| {
+        let is_early_creation = |Step { change, .. }: &Step| {
             change.operation == Operation::Create
                 && change.entity <= EntityKind::Action
                 && !outdated.contains(split_package(&change.name).0)
                 && failures.iter().all(|failure| failure.name != change.name)
         };
+        let early_apis = closing::early_apis(steps);
+        let is_early = |step: &Step| is_early_creation(step) || early_apis.contains(&step.id());
         steps.sort_by_key(|step| !is_early(step));
         steps.partition_point(is_early)
     }

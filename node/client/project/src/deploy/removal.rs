@@ -8,7 +8,7 @@ use whisp_api_spec::swagger::protection::has_api_policies;
 use whisp_client::{Error, Route};
 
 use super::{
-    Operation, Plan,
+    Operation, Plan, closing,
     step::{Request, Step},
 };
 use crate::{
@@ -38,13 +38,15 @@ struct Remover<'a> {
     project: &'a Project,
     declared: HashMap<Id, &'a Entity>,
     selection: Selection<'a>,
+    /// The actions that the stored APIs close, as [`closing::closed_names`] has them.
+    closed: BTreeSet<String>,
     plan: Plan,
 }
 
-/// The steps are in the reverse order of deployment.
+/// The steps are in the reverse order of deployment, so the APIs go last if they close an action that is deleted.
 pub(super) fn plan(host: &Host, project: &Project, selection: Selection<'_>) -> Result<Plan, Error> {
     let declared = project.entities.iter().map(|entity| (entity.id(), entity)).collect();
-    let mut remover = Remover { host, project, declared, selection, plan: Plan::default() };
+    let mut remover = Remover { host, project, declared, selection, closed: BTreeSet::new(), plan: Plan::default() };
     let mut actions = host.list("actions")?;
     remover.gateway(&actions)?;
     for (name, stored) in host.list("rules")? {
@@ -70,6 +72,9 @@ pub(super) fn plan(host: &Host, project: &Project, selection: Selection<'_>) -> 
         }
     }
     remover.plan.steps.sort_by_key(|step| std::cmp::Reverse(step.change.entity));
+    if remover.plan.steps.iter().any(|step| closing::is_for_any(step, &remover.closed)) {
+        remover.plan.steps.sort_by_key(|step| matches!(step.change.entity, EntityKind::Route | EntityKind::Api));
+    }
     Ok(remover.plan)
 }
 
@@ -115,6 +120,7 @@ impl Remover<'_> {
         }
         for (base_path, api) in self.host.apis()? {
             let delete = self.host.gateway("deleteApi.http").query("basepath", &base_path);
+            self.closed.extend(closing::closed_names(&api.document, &self.host.namespace));
             let api_owner = api.document[SWAGGER_MARKER]["name"].as_str();
             let has_routes = (self.project.entities.iter())
                 .any(|entity| matches!(&entity.spec, Spec::Route(route) if route.base_path == base_path));

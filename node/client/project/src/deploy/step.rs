@@ -184,7 +184,9 @@ impl Step {
             }
             Request::Ingress(change) => warnings.extend(ingress::apply(host, name, *change)?.warnings),
             Request::Delete(route) => match client.delete(route) {
-                Ok(reply) if self.change.entity == EntityKind::Route => add_gateway_warnings(&reply.text, warnings),
+                Ok(reply) if matches!(self.change.entity, EntityKind::Route | EntityKind::Api) => {
+                    add_gateway_warnings(&reply.text, warnings);
+                }
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
             },

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::Value;
+use whisp_client::swagger::OWN_URL_VALUES;
 
 use super::{FileUse, Purpose, Reader, keys::ROUTE_KEYS};
 use crate::{
@@ -36,6 +37,7 @@ impl Reader<'_> {
         let action = self.expanded(&entry.key, &entry.at).and_then(|name| self.reference_in(&name, package, &entry.at));
         let method = self.required(&fields, "method", entry);
         let (method, response) = (self.choice(method, &METHODS), self.choice(fields.get("response"), &RESPONSES));
+        let own_url = self.choice(fields.get("own-url"), &OWN_URL_VALUES);
         let has_parameters = path.contains('{');
         if has_parameters && response.is_some_and(|response| response != "http") {
             self.warn(&entry.at, "a path with parameters needs `response: http`, which is used instead");
@@ -50,6 +52,7 @@ impl Reader<'_> {
             // The default depends on the action, so linking fills it in.
             response: if has_parameters { "http" } else { response.unwrap_or_default() }.to_owned(),
             secret: Value::Null,
+            own_url,
         };
         self.add(Entity::new(route_name(method, base_path, path), &entry.at, Spec::Route(route)));
     }

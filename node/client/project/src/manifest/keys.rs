@@ -209,6 +209,8 @@ tables! {
         "method": Required(&Choice(&crate::swagger::METHODS)), "The HTTP method, in upper or lower case.";
         "response": Choice(&super::apis::RESPONSES),
             "The response type. The default is `json`, or `http` if the path has a `{parameter}`.";
+        "own-url": Choice(&whisp_client::swagger::OWN_URL_VALUES),
+            "† With `open`, a key or token policy leaves the action's own URL, or the app's host names, open.";
     }
     INPUT_KEYS "Input declarations" {
         "type": Choice(&["string", "integer", "float", "boolean", "json"]), "The type to which the value is converted.";

@@ -1,9 +1,12 @@
-//! `x-ibm-configuration.cors`.
+//! `x-ibm-configuration.cors`, and `x-whisp-credentials`.
 
 use serde_json::Value;
 
 use super::{list, object, text};
 
+/// The member of a document that says which origins may send cookies. It lies outside `cors`, where release 0.7.0 refuses
+/// unknown members, so that every node of a cluster in an upgrade serves the API.
+pub const CREDENTIALS: &str = "x-whisp-credentials";
 const MAX_ORIGINS: usize = 100;
 
 /// Who answers preflight requests and sets the `Access-Control-*` headers.
@@ -13,14 +16,20 @@ pub enum Cors {
     Unset,
     /// Nobody: the gateway removes the headers.
     Disabled,
-    /// The gateway, for every origin.
-    AnyOrigin,
-    /// The gateway, for these lower-case origins. An extension of OpenWhisk's format.
+    /// The gateway, for every origin. OpenWhisk always allows credentials.
+    AnyOrigin { credentials: bool },
+    /// The gateway, for these lower-case origins, with credentials. An extension of OpenWhisk's format.
     Origins(Vec<String>),
 }
 
 impl Cors {
-    pub(super) fn parse(cors: &Value) -> Result<Self, String> {
+    pub(super) fn parse(cors: &Value, credentials: &Value) -> Result<Self, String> {
+        let credentials = match credentials.as_str() {
+            Some("listed-origins") => false,
+            Some("any-origin") => true,
+            None if credentials.is_null() => true,
+            _ => return Err(format!("{CREDENTIALS} must be 'listed-origins' or 'any-origin'.")),
+        };
         if cors.is_null() {
             return Ok(Self::Unset);
         }
@@ -30,7 +39,7 @@ impl Cors {
         match (&cors["enabled"], &cors["origins"]) {
             (Value::Null, Value::Null) => Ok(Self::Unset),
             (Value::Bool(false), _) => Ok(Self::Disabled),
-            (Value::Bool(true), Value::Null) => Ok(Self::AnyOrigin),
+            (Value::Bool(true), Value::Null) => Ok(Self::AnyOrigin { credentials }),
             (Value::Bool(true) | Value::Null, origins) => match list(origins, "cors.origins")? {
                 origins if origins.len() > MAX_ORIGINS => Err(format!("cors.origins can have {MAX_ORIGINS} entries.")),
                 origins => origins.iter().map(origin).collect::<Result<_, _>>().map(Self::Origins),

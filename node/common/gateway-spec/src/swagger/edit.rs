@@ -8,7 +8,7 @@ use protocol::FullyQualifiedName;
 use serde_json::{Map, Value, json};
 
 use super::{
-    ANY, ANY_KEY, CONFIGURATION, Definition, Operation, ResponseType,
+    ANY, ANY_KEY, CONFIGURATION, CREDENTIALS, Definition, OWN_URL, Operation, OwnUrl, ResponseType,
     assembly::{HEADER_PREFIX, SWITCH},
     import::add_slashes,
     is_operation, operation_method,
@@ -27,20 +27,29 @@ pub struct Endpoint {
     pub secret: Value,
     /// Scheme and host for the action's URL.
     pub origin: String,
+    /// `None`: as the document says.
+    pub own_url: Option<OwnUrl>,
+    /// The value of [`CREDENTIALS`] if the API is new, or null.
+    pub credentials: Value,
 }
 
-pub fn new_document(base_path: &str, title: &str) -> Value {
-    json!({
+/// The document of a new API, to which `first` is yet to be added.
+pub fn new_document(base_path: &str, title: &str, first: &Endpoint) -> Value {
+    let mut swagger = json!({
         "swagger": "2.0",
         "info": { "title": title, "version": "1.0.0" },
         "basePath": base_path,
         "paths": {},
         "x-ibm-configuration": { "assembly": {}, "cors": { "enabled": true } },
-    })
+    });
+    if !first.credentials.is_null() {
+        swagger[CREDENTIALS] = first.credentials.clone();
+    }
+    swagger
 }
 
 /// Adds `endpoint`, or points the operation with its path and method at the new action. The operation keeps its other
-/// members, so that replacing an action does not lift a policy.
+/// members, so that replacing an action does not lift a policy. Only [`OWN_URL`] is replaced, as it concerns the action.
 pub fn add(swagger: &mut Value, endpoint: &Endpoint) {
     let Endpoint { path, method, action, response_type, .. } = endpoint;
     let path = &stored_path(swagger, path);
@@ -54,6 +63,10 @@ pub fn add(swagger: &mut Value, endpoint: &Endpoint) {
     operation["x-openwhisk"] = x_openwhisk(action, &url);
     if !endpoint.parameters.is_null() {
         operation["parameters"] = endpoint.parameters.clone();
+    }
+    if let Some(members) = operation.as_object_mut() {
+        members.remove(OWN_URL);
+        members.extend(endpoint.own_url.map(|own_url| (OWN_URL.to_owned(), own_url.as_str().into())));
     }
     swagger["paths"][path][verb] = operation;
 

@@ -15,11 +15,13 @@ fn endpoint(method: &'static str, path: &str, action: &str, secret: Value) -> En
         response_type: ResponseType::Http,
         secret,
         origin: "https://host".to_owned(),
+        own_url: None,
+        credentials: Value::Null,
     }
 }
 
 fn document(endpoints: &[Endpoint]) -> Value {
-    let mut swagger = edit::new_document("/shop", "Shop");
+    let mut swagger = edit::new_document("/shop", "Shop", &endpoint("GET", "/", "/me/a", Value::Null));
     endpoints.iter().for_each(|endpoint| edit::add(&mut swagger, endpoint));
     swagger
 }
@@ -233,13 +235,13 @@ fn any_has_one_stored_spelling_and_keeps_its_policy() {
         ] {
             let mut swagger = import::normalize(document).unwrap();
             let definition = import::prepare(&mut swagger, &EntityName::new("me").unwrap(), "").unwrap();
-            assert!(definition.needs_level_3 && definition.operations[0].policy.restricts(), "{swagger}");
+            assert!(definition.needs_level_3 && definition.operations[0].policy.requires_credentials(), "{swagger}");
             assert_eq!(summary(&swagger), ["ANY /{proxy+} me/app []"]);
             assert_eq!(swagger["paths"]["/{proxy+}"][ANY_KEY]["x-openwhisk"]["action"], "app");
 
             edit::add(&mut swagger, &endpoint(ANY, "/{proxy+}", "/me/other", Value::Null));
             assert_eq!(summary(&swagger), ["ANY /{proxy+} me/other []"]);
-            assert!(compile(&swagger).unwrap().operations[0].policy.restricts());
+            assert!(compile(&swagger).unwrap().operations[0].policy.requires_credentials());
             edit::remove(&mut swagger, "/{proxy+}", Some("any")).unwrap();
             assert_eq!(swagger["paths"], json!({}));
         }
@@ -277,6 +279,24 @@ fn a_greedy_any_also_serves_its_parent_unless_that_has_operations() {
     ] {
         let (_, found) = definition.router.find(path).unwrap();
         assert_eq!(found.iter().map(|index| &*definition.operations[*index].name).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[test]
+fn a_protected_page_has_no_open_alias() {
+    let paths = ["/{all+}", "/admin.html", "/docs/index.html", "/team", "/books"];
+    let mut swagger = document(&paths.map(|path| endpoint("GET", path, "/me/a", Value::Null)));
+    (swagger["securityDefinitions"], swagger["security"]) = (json!({ "key": { "type": "apiKey" } }), json!([]));
+    for path in &paths[1..4] {
+        swagger["paths"][path]["get"]["security"] = json!([{ "key": [] }]);
+    }
+    let definition = compile(&swagger).unwrap();
+    let open = definition.operations.iter().find(|operation| &*operation.name == "GET /{all+}").unwrap();
+    for path in ["/admin", "/Admin/", "/docs/", "/docs/index", "/team.html"] {
+        assert!(definition.is_ambiguous(path, open), "{path}");
+    }
+    for path in ["/", "/index.html", "/docs/other.html", "/admin/logo.png", "/books.html"] {
+        assert!(!definition.is_ambiguous(path, open), "{path}");
     }
 }
 

@@ -6,6 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::Nullable;
 
+/// An element of `closed` in the list of APIs: an action whose own URL and host names a policy closes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClosedAction {
+    /// `/namespace/[package/]name`, which need not exist.
+    pub action: String,
+    /// The base path of an API that closes it.
+    pub api: String,
+}
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewApiKey {

@@ -18,8 +18,12 @@ pub struct AppSummary {
     pub kind: String,
     pub version: String,
     pub updated: u64,
+    /// Null also if the host names are closed.
     pub url: Option<String>,
     pub hosts: Vec<HostUrl>,
+    /// The base path of an API whose policy closes the host names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed_by: Option<String>,
     /// Null before the first promotion. Release 0.3 does not report it.
     #[serde(deserialize_with = "super::present", skip_serializing_if = "Option::is_none")]
     pub serving: Nullable<String>,
@@ -229,6 +233,9 @@ pub struct HostClaim {
     pub action: String,
     pub url: String,
     pub is_local: bool,
+    /// The base path of an API whose policy closes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed_by: Option<String>,
     /// Only a list has it, and only if a public certificate is to be expected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<HostCertificate>,

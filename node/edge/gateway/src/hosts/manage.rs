@@ -17,7 +17,7 @@ use super::{
     stored::{CLAIMS, Claim, LabelCount, claim_key, count_key},
 };
 use crate::{
-    Gateway, GatewayError, Turn,
+    Gateway, GatewayError, Turn, closed,
     domains::{self, Grant},
     error::blocking,
     manage::MAX_ATTEMPTS,
@@ -66,6 +66,10 @@ impl Gateway {
         change(&self.0.groups, move |groups| {
             let entry = Entry::read(groups, &gateway.0.names, &host)?;
             let mut txn = entry.bind(groups, &gateway.0.names, &action)?;
+            if let Some(api) = gateway.0.table.closed.closing_api(&action, &action).filter(|_| !txn.ops.is_empty()) {
+                let what_needs = format!("Closing a host name, as the policy of the API {api} does, needs");
+                groups.require_level(closed::LEVEL, &what_needs).map_err(|error| refused(error.to_string()))?;
+            }
             // A request that outlives its user must not leave a host name behind.
             if groups.store().meta().get(&key).map_err(DocumentError::from)?.is_none() {
                 return Err(refused("The caller's key has been deleted.".to_owned()));

@@ -4,6 +4,8 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use whisp_entities::auth::Role;
 use whisp_invoke::apps::AppCaller;
 
+use crate::api::ingress::identity::APP_HEADERS;
+
 /// Encoded besides what is not ASCII. Servers trim spaces, which could make two identities equal.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
 
@@ -24,7 +26,8 @@ pub(super) fn headers(caller: &AppCaller) -> Option<[(&'static str, String); 3]>
             (encode(&[name]), id, holder.role())
         }
     };
-    Some([("x-whisp-user", name), ("x-whisp-user-id", id), ("x-whisp-role", role.to_string())])
+    let [user_header, id_header, role_header] = APP_HEADERS;
+    Some([(user_header, name), (id_header, id), (role_header, role.to_string())])
 }
 
 fn encode(parts: &[&str]) -> String {

@@ -44,7 +44,7 @@ use whisp_invoke::{
 
 use self::gate::Decision;
 pub(super) use self::gate::{Entrance, has_credential};
-use super::gateway;
+use super::{closed, gateway};
 use crate::api::request::traces;
 use crate::api::{
     ApiState,
@@ -115,6 +115,8 @@ pub(crate) async fn answer(
     let served = async {
         let freshness = freshness?;
         let AppHost::Bound(action) = &host else { return Ok(report::no_app(transaction)) };
+        // No binding leads to an app.
+        closed::check(state, action, action)?;
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         let incoming =
             Incoming { request, state, transaction, action, target, headers: &[], caller: &AppCaller::Anonymous };

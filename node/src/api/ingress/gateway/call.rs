@@ -19,6 +19,7 @@ use super::{authority, cors, record::Record, scheme};
 use crate::api::{
     ApiState,
     ingress::{
+        identity::is_identity,
         plain_http,
         web::{self, Forwarded},
     },
@@ -104,10 +105,17 @@ impl GatewayCall<'_> {
         }
         let path = if backend.appends_request_path { path } else { rest };
         let path = if backend.path.is_empty() { Cow::Borrowed(path) } else { format!("{}{path}", backend.path).into() };
-        Ok(self.forward(backend, &path, &admitted, body).await)
+        Ok(self.forward(api, backend, &path, &admitted, body).await)
     }
 
-    async fn forward(&self, backend: &Backend, path: &str, admitted: &Admitted, body: &mut Body) -> HttpResponse {
+    async fn forward(
+        &self,
+        api: &Api,
+        backend: &Backend,
+        path: &str,
+        admitted: &Admitted,
+        body: &mut Body,
+    ) -> HttpResponse {
         let request = self.request;
         let (client, scheme) = (client_address(request).to_string(), scheme(request));
         let authority = authority(request).unwrap_or_default();
@@ -125,8 +133,11 @@ impl GatewayCall<'_> {
         ];
         let verified = admitted.headers.iter().map(|(name, value)| (*name, value.as_str()));
         let configured = backend.headers.iter().map(|(name, value)| (&**name, &**value));
-        let headers: Vec<_> = verified.chain(configured).chain(forwarding).collect();
-        let forwarded = Forwarded { backend, path, headers: &headers };
+        // Another namespace chooses its own keys, issuers and headers, so it cannot vouch for a caller.
+        let is_foreign = backend.action.path.namespace != api.namespace;
+        let vouched = verified.chain(configured).filter(|(name, _)| !(is_foreign && is_identity(name)));
+        let headers: Vec<_> = vouched.chain(forwarding).collect();
+        let forwarded = Forwarded { backend, is_foreign, path, headers: &headers };
         web::forward(request, &forwarded, body, self.state, self.transaction, self.received_ms).await
     }
 }

@@ -17,7 +17,7 @@ const METHODS: HeaderValue = HeaderValue::from_static("GET, POST, PUT, DELETE, P
 
 /// Whether the gateway answers `OPTIONS` itself, even if the API has such an operation.
 pub(super) fn answers_preflight(cors: &Cors) -> bool {
-    matches!(cors, Cors::AnyOrigin | Cors::Origins(_))
+    matches!(cors, Cors::AnyOrigin { .. } | Cors::Origins(_))
 }
 
 /// Replaces or removes the headers that the web action set.
@@ -26,7 +26,9 @@ pub(super) fn apply(cors: &Cors, request: &HttpRequest, response: &mut HttpRespo
     let allowed = match cors {
         Cors::Unset => return,
         Cors::Disabled => None,
-        Cors::AnyOrigin => Some(origin.cloned().unwrap_or(HeaderValue::from_static("*"))),
+        Cors::AnyOrigin { credentials } => {
+            Some(origin.filter(|_| *credentials).cloned().unwrap_or(HeaderValue::from_static("*")))
+        }
         Cors::Origins(listed) => origin.filter(|origin| listed.iter().any(|listed| *origin == listed)).cloned(),
     };
     let headers = response.headers_mut();
@@ -48,7 +50,11 @@ pub(super) fn apply(cors: &Cors, request: &HttpRequest, response: &mut HttpRespo
     };
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, METHODS);
-    headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+    if matches!(cors, Cors::AnyOrigin { credentials: false }) {
+        headers.remove(ACCESS_CONTROL_ALLOW_CREDENTIALS);
+    } else {
+        headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+    }
     if request.method() == Method::OPTIONS
         && let Some(requested) = request.headers().get(ACCESS_CONTROL_REQUEST_HEADERS)
     {

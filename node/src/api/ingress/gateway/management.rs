@@ -173,10 +173,7 @@ async fn create(call: &GatewayCall<'_>, caller: &Identity, received: ReadBody) -
     let (apidoc, response_type, url) = (arguments.take("apidoc"), arguments.text("responsetype"), origin.clone());
     let creation = blocking(move || Creation::parse(apidoc, response_type.as_deref(), &namespace, &url));
     let creation = creation.await?.map_err(Failure::Refused)?;
-    let (api, mut warnings) = call.gateway.create_api(turn, creation).await.map_err(failed)?;
-    // Further warnings come from the routing table. The API exists, so a node that lags only loses them.
-    call.state.groups.knows_all(whisp_cluster::raft::PROPOSE_TIMEOUT).await;
-    warnings.extend(call.gateway.bypass_warnings(&caller.namespace, |_, base_path| base_path == api.base_path));
+    let (api, warnings) = call.gateway.create_api(turn, creation).await.map_err(failed)?;
     Ok(respond::json_text(StatusCode::OK, described(&api, caller, &origin, &warnings)))
 }
 

@@ -36,6 +36,13 @@ pub(crate) struct Claim<'a> {
     kind: Kind<'a>,
 }
 
+impl Claim<'_> {
+    /// Whether it calls an API instead of managing one.
+    pub fn is_call(&self) -> bool {
+        !matches!(self.kind, Kind::Management(_))
+    }
+}
+
 /// Paths are undecoded and begin with the base path.
 enum Kind<'a> {
     /// Any path on a custom domain.

@@ -1,13 +1,15 @@
 //! What the API gateway changes in a request before a web action gets it.
 
-use whisp_gateway::{Backend, ResponseType, policy::is_identity_header};
+use whisp_gateway::{Backend, ResponseType};
 use whisp_invoke::web::Extension;
 
 use super::{target::SECRET_HEADER, url::WebUrl};
-use crate::api::transport::headers::{folded_name, has_name};
+use crate::api::transport::headers::has_name;
 
 pub struct Forwarded<'a> {
     pub backend: &'a Backend,
+    /// Whether the API belongs to another namespace than the action's name. It is then a visitor like any other.
+    pub is_foreign: bool,
     /// The value of `__ow_path`.
     pub path: &'a str,
     /// Headers that replace the caller's, by lower-case name. The first of a name counts.
@@ -32,7 +34,7 @@ impl<'a> Forwarded<'a> {
 
     /// Whether the caller's header `name` is withheld from the action.
     pub(super) fn replaces(&self, name: &str) -> bool {
-        is_identity_header(&folded_name(name)) || has_name(self.headers, name)
+        has_name(self.headers, name)
     }
 
     /// The headers for `__ow_headers`. The secret is left out: an action that echoes its input would publish it.

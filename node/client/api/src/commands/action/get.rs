@@ -13,6 +13,7 @@ use crate::{
     Collection, Connection, Error, LargeCode, Name, Reply, Route,
     build::BUILT_ANNOTATION,
     commands::{
+        api::closed_actions,
         entity::{Entity, Target},
         summary,
     },
@@ -77,6 +78,7 @@ fn print_url(target: &Target) -> Result<(), Error> {
     };
     let name = Name { namespace, ..target.name.clone() };
     let route = if action.annotation::<bool>(WEB_EXPORT) == Some(true) {
+        require_open(target, &action)?;
         Route::new(["web", &name.namespace, name.package.as_deref().unwrap_or("default"), &name.entity])
     } else {
         name.route(Collection::Actions)
@@ -87,6 +89,20 @@ fn print_url(target: &Target) -> Result<(), Error> {
     }
     output::ok(format_args!("got action {}", bold(&name.entity)))?;
     output::line(&url)
+}
+
+/// `wsk` prints the URL in any case.
+fn require_open(target: &Target, action: &Entity) -> Result<(), Error> {
+    if crate::platform::is_wsk() {
+        return Ok(());
+    }
+    let name = format!("/{}/{}", action.namespace, action.name);
+    closed_actions(&target.client)?.into_iter().find(|closed| closed.action == name).map_or(Ok(()), |closed| {
+        Err(Error::Failed(format!(
+            "the policy of the API {0} closes the own URL of {name}; `whisp api list {0}` shows the API's URLs",
+            closed.api
+        )))
+    })
 }
 
 fn save(target: &Target, action: &Reply, path: Option<PathBuf>) -> Result<(), Error> {

@@ -5,11 +5,19 @@ use std::{cell::OnceCell, collections::HashMap};
 use protocol::annotations::{FEED, REQUIRE_WHISK_AUTH, WEB_EXPORT};
 use serde::Deserialize;
 use serde_json::Value;
-use whisp_public_api::bodies::{apps::AppSummary, monitoring::FeedSummary, schedules::ScheduleSummary};
+use whisp_public_api::bodies::{
+    apis::ClosedAction, apps::AppSummary, monitoring::FeedSummary, schedules::ScheduleSummary,
+};
 
-use crate::{Client, Collection, DEFAULT_NAMESPACE, Error, Route, commands::entity::Entity, output};
+use crate::{
+    Client, Collection, DEFAULT_NAMESPACE, Error, Route,
+    commands::{api::closed_actions, entity::Entity},
+    output,
+};
 
 pub(super) const PRIVATE: &str = "private";
+/// Only APIs lead to it.
+const CLOSED: &str = "api-only";
 const UNKNOWN: &str = "unknown";
 
 /// Another listing by name, which is requested when an entry first needs it. `None` if that failed.
@@ -26,6 +34,7 @@ pub(super) struct Details<'a> {
     client: &'a Client,
     collection: Collection,
     apps: Lookup<AppSummary>,
+    closed: Lookup<ClosedAction>,
     feeds: Lookup<FeedSummary>,
     packages: Lookup<Package>,
     schedules: Lookup<ScheduleSummary>,
@@ -37,6 +46,7 @@ impl<'a> Details<'a> {
             client,
             collection,
             apps: Lookup::new(),
+            closed: Lookup::new(),
             feeds: Lookup::new(),
             packages: Lookup::new(),
             schedules: Lookup::new(),
@@ -47,10 +57,12 @@ impl<'a> Details<'a> {
     pub fn access(&self, entity: &Entity) -> &str {
         match self.collection {
             Collection::Actions if is_app(entity) => match self.app(entity) {
+                Some(app) if app.closed_by.is_some() => CLOSED,
                 // A host without access rules serves every app to anyone.
                 Some(app) => app.access.as_deref().unwrap_or("public"),
                 None => UNKNOWN,
             },
+            Collection::Actions if is_web(entity) && self.is_closed(entity) => CLOSED,
             Collection::Actions if is_web(entity) => match entity.annotation::<Value>(REQUIRE_WHISK_AUTH) {
                 None | Some(Value::Bool(false)) => "public",
                 Some(Value::Bool(true)) => "web-key",
@@ -61,13 +73,14 @@ impl<'a> Details<'a> {
         }
     }
 
-    /// The URL of an app or a web action.
+    /// The URL of an app or a web action, unless it is closed.
     pub fn url(&self, action: &Entity) -> Option<String> {
         if is_app(action) {
             return self.app(action)?.url.clone();
         }
         let (namespace, package) = action.namespace.split_once('/').unwrap_or((&action.namespace, "default"));
-        is_web(action).then(|| self.client.url(&Route::new(["web", namespace, package, &action.name])))
+        (is_web(action) && !self.is_closed(action))
+            .then(|| self.client.url(&Route::new(["web", namespace, package, &action.name])))
     }
 
     /// Whether other namespaces can invoke `action` through its package.
@@ -87,6 +100,11 @@ impl<'a> Details<'a> {
     pub fn schedule(&self, trigger: &Entity) -> Option<&ScheduleSummary> {
         self.feed(trigger).filter(|feed| feed.source == "alarms")?;
         find(&self.schedules, "schedules", || self.client.get_as(&route("schedules")), |it| &it.name, &trigger.name)
+    }
+
+    fn is_closed(&self, action: &Entity) -> bool {
+        let name = format!("/{}/{}", action.namespace, action.name);
+        find(&self.closed, "APIs", || closed_actions(self.client), |it| &it.action, &name).is_some()
     }
 
     fn app(&self, action: &Entity) -> Option<&AppSummary> {

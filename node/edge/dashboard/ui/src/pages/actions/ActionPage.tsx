@@ -25,6 +25,8 @@ import {
 import { links } from '../../links';
 import { href, navigate } from '../../router';
 import { ActivationList } from '../activations/ActivationList';
+import { useApis } from '../apis/api';
+import { ClosedBy } from '../apis/ClosedBy';
 import { AppRecords } from '../apps/AppPage';
 import { FailedWorkNotices, FailingCallsNotice } from '../attention/incidents';
 import { BuildList } from '../builds/BuildList';
@@ -139,6 +141,15 @@ export function ActionPage({ name }: { name: string }) {
 
 function WebUrl({ action, path }: { action: Action; path: string[] }) {
   const url = `${useConfig().apiUrl}/api/v1/web/${path.map(encodeURIComponent).join('/')}`;
+  const closed = useApis().data?.closed?.find((entry) => entry.action === `/${action.namespace}/${action.name}`);
+  if (closed) {
+    return (
+      <div className="web-url">
+        <Icon name="api" />
+        <ClosedBy basePath={closed.api} />
+      </div>
+    );
+  }
   return (
     <div className="web-url">
       <Icon name="api" />

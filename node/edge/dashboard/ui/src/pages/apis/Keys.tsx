@@ -205,9 +205,7 @@ function RequireDialog({ api, onClose }: { api: Api; onClose: () => void }) {
         Calls without a valid <code>x-api-key</code> header get 401 at once. Deploying a document without this policy
         makes the API public again.
       </p>
-      <p>
-        A web action keeps its own URL, which stays open unless the action has a <code>require-whisk-auth</code> secret.
-      </p>
+      <p>The own URLs of its web actions and the host names of its apps close too.</p>
     </ConfirmDialog>
   );
 }

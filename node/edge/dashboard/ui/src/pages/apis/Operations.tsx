@@ -22,7 +22,8 @@ import { MISSING } from '../../format';
 import { EntityLink } from '../references';
 import { manage, operationUrl, splitOperation, useSwagger, type Api, type Operation } from './api';
 import { OperationDialog } from './OperationDialog';
-import { apiLimits, describeCredential, policyOf, type Credential, type Policy } from './policies';
+import { OwnUrls } from './OwnUrls';
+import { apiLimits, describeCredential, isPublic, policyOf, type Credential, type Policy } from './policies';
 
 type Row = Operation & Policy;
 
@@ -120,6 +121,7 @@ export function Operations({ api, domains }: { api: Api; domains: string[] }) {
                   ]}
                 />
               </Card>
+              <OwnUrls api={api} operations={rows} />
             </>
           );
         }}
@@ -149,7 +151,7 @@ function Target({ action }: { action: string | null }) {
 }
 
 function Access({ alternatives }: { alternatives: Credential[][] }) {
-  if (alternatives.some((credentials) => credentials.length === 0)) return <Badge>Public</Badge>;
+  if (isPublic({ alternatives })) return <Badge>Public</Badge>;
   const types = alternatives.map((credentials) =>
     [...new Set(credentials.map(({ type }) => (type === 'key' ? 'Key' : 'Token')))].join(' and '),
   );

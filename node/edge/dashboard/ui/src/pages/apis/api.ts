@@ -25,6 +25,14 @@ export interface Operation {
   responseType: string | null;
 }
 
+/** An action whose own URL and host names a key or token policy closes. */
+export interface ClosedAction {
+  /** Fully qualified. */
+  action: string;
+  /** The base path of an API that closes it. */
+  api: string;
+}
+
 export interface ApiKey {
   id: string;
   name: string;
@@ -73,7 +81,7 @@ export function callsInClass({ statuses }: Totals, digit: string): number {
   return Object.entries(statuses).reduce((sum, [status, calls]) => (status.startsWith(digit) ? sum + calls : sum), 0);
 }
 
-export function useApis(): UseQueryResult<{ apis: Api[]; domains: string[] }> {
+export function useApis(): UseQueryResult<{ apis: Api[]; domains: string[]; closed?: ClosedAction[] }> {
   return useApi(apiPath('apis'));
 }
 

@@ -20,11 +20,15 @@ interface RateLimit {
   scope?: 'key' | 'api' | null;
 }
 
+/** Whether a key or token policy leaves the own URL and the host names of its action open. */
+export type OwnUrl = 'open' | 'closed';
+
 /** What both the document and an operation can declare. */
 interface Declarations {
   security?: Record<string, string[] | null>[] | null;
   'x-ibm-rate-limit'?: RateLimit[] | null;
   'x-gateway-rate-limit'?: RateLimit[] | null;
+  'x-whisp-own-url'?: OwnUrl | null;
 }
 
 export interface Swagger extends Declarations {
@@ -41,6 +45,7 @@ export interface Policy {
   alternatives: Credential[][];
   /** The operation's own rate limits, which apply beside those of the API. */
   limits: string[];
+  ownUrl: OwnUrl;
 }
 
 export function policyOf(swagger: Swagger, operation: string): Policy {
@@ -48,7 +53,21 @@ export function policyOf(swagger: Swagger, operation: string): Policy {
   const key = method === 'ANY' ? 'x-whisp-any-method' : method.toLowerCase();
   const own = Object.entries(swagger.paths[path] ?? {}).find(([verb]) => verb.toLowerCase() === key)?.[1] ?? {};
   const alternatives = alternativesOf(swagger, own);
-  return { alternatives, limits: limitsOf(own, acceptsKeys(alternatives)) };
+  const ownUrl = own['x-whisp-own-url'] ?? swagger['x-whisp-own-url'] ?? 'closed';
+  return { alternatives, limits: limitsOf(own, acceptsKeys(alternatives)), ownUrl };
+}
+
+export function isPublic({ alternatives }: Pick<Policy, 'alternatives'>): boolean {
+  return alternatives.some((credentials) => credentials.length === 0);
+}
+
+/** A copy of `swagger` in which `state` holds for every operation. */
+export function withOwnUrls(swagger: Swagger, state: OwnUrl): Swagger {
+  const changed = structuredClone(swagger);
+  for (const operation of Object.values(changed.paths).flatMap((item) => Object.values(item ?? {}))) {
+    if (operation?.['x-whisp-own-url']) delete operation['x-whisp-own-url'];
+  }
+  return { ...changed, 'x-whisp-own-url': state };
 }
 
 /** The limits that all operations share. */

@@ -22,7 +22,8 @@ const COLUMNS: Column<App>[] = [
   {
     header: 'URL',
     narrowWidth: 140,
-    cell: ({ url }) => (url ? <HostLink url={url} /> : <span className="muted">No host</span>),
+    cell: ({ url, closedBy }) =>
+      url ? <HostLink url={url} /> : <span className="muted">{closedBy ? `Only through ${closedBy}` : 'No host'}</span>,
   },
   {
     header: 'Health',

@@ -15,6 +15,7 @@ import {
   toast,
   type Column,
 } from '../../components';
+import { ClosedBy } from '../apis/ClosedBy';
 import type { App, BoundHost, Host } from './api';
 
 export function HostLink({ url }: { url: string }) {
@@ -41,7 +42,7 @@ export function Hosts({ app }: { app: App }) {
         </Notice>
       )}
       {app.hosts.length > 0 ? (
-        <HostTable label="Hosts" hosts={app.hosts} />
+        <HostTable label="Hosts" hosts={app.hosts.map((host) => ({ ...host, closedBy: app.closedBy }))} />
       ) : (
         <p className="card-note">The app has no URL until you add a host.</p>
       )}
@@ -53,7 +54,7 @@ export function Hosts({ app }: { app: App }) {
 export function HostTable({ label, hosts }: { label: string; hosts: Host[] }) {
   const [chosen, choose] = useState<Host>();
   const columns: Column<Host>[] = [
-    { header: 'URL', cell: ({ url }) => <HostLink url={url} /> },
+    { header: 'URL', cell: ({ url, closedBy }) => (closedBy ? <ClosedBy basePath={closedBy} /> : <HostLink url={url} />) },
     { header: 'Host', secondary: true, cell: ({ host }) => host },
     {
       header: 'Remove',

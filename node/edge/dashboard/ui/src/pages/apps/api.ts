@@ -11,6 +11,8 @@ export const WITH_STATUS = { query: { status: true }, refetchInterval: RELOAD_MS
 export interface Host {
   host: string;
   url: string;
+  /** The base path of an API whose policy closes it. */
+  closedBy?: string;
 }
 
 export interface BoundHost extends Host {
@@ -26,6 +28,8 @@ export interface Ingress {
 }
 
 export interface App {
+  /** The base path of an API whose policy closes the host names. `url` is then null. */
+  closedBy?: string;
   /** `[package/]name` */
   name: string;
   form: string;
