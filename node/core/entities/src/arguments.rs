@@ -57,9 +57,18 @@ impl ResolvedAction {
     }
 
     /// Whether the annotation `final` keeps callers from overriding `name`.
-    #[doc(hidden)]
     pub fn is_final_parameter(&self, name: &str) -> bool {
-        self.is_final && self.places.get(name).is_some_and(|place| !self.parameters.0[*place].value.is_null())
+        self.is_final && self.parameter(name).is_some_and(|parameter| !parameter.value.is_null())
+    }
+
+    /// Whether input from outside must not have `name`: that of a variable or, `with_parameters`, of any parameter that
+    /// has a value.
+    pub fn reserves(&self, name: &str, with_parameters: bool) -> bool {
+        self.parameter(name).is_some_and(|parameter| parameter.init || with_parameters && !parameter.value.is_null())
+    }
+
+    fn parameter(&self, name: &str) -> Option<&Parameter> {
+        self.places.get(name).map(|place| &self.parameters.0[*place])
     }
 
     /// Whether [`Self::arguments`] would return every valid payload unchanged.

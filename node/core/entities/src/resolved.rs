@@ -19,6 +19,7 @@ use protocol::{
 };
 use serde_json::json;
 use whisp_plan::uploaded_image::UploadedImage;
+use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use super::{
     environment_hash,
@@ -53,6 +54,8 @@ pub struct ResolvedAction {
     pub provides_api_key: bool,
     /// Annotation `final` is the JSON value `true`.
     pub is_final: bool,
+    /// Annotation `protect-parameters` is the JSON value `true`.
+    pub protects_parameters: bool,
     /// Annotation `fork` is the JSON value `true`.
     #[doc(hidden)]
     pub forks: bool,
@@ -214,6 +217,7 @@ impl ResolvedAction {
             parameters,
             provides_api_key: annotations::provides_api_key(&action.annotations),
             is_final: annotations::is_final(&action.annotations),
+            protects_parameters: PROTECT_PARAMETERS.is_on(&action.annotations),
             action,
         }
     }

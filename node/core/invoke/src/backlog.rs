@@ -6,6 +6,7 @@
 //! | `acceptance` | persists a call before the response |
 //! | `in_doubt` | settles an acceptance whose outcome is unknown |
 //! | `payload` | converts work to and from its stored form |
+//! | `legacy_fires` | converts the fires that earlier releases accepted |
 //! | `ownership`, `in_flight` | the session and its claims, and taking over or releasing unstarted work |
 //! | `queueing` | puts work into its action's queue, and takes up the answer |
 //! | `shard_gate` | holds work back while its shard has no leader |
@@ -28,6 +29,7 @@ mod first_decisions;
 mod in_doubt;
 mod in_flight;
 mod items;
+mod legacy_fires;
 mod machine;
 mod map_parameters;
 mod ownership;

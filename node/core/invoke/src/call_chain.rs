@@ -1,6 +1,6 @@
 //! Tracks which holders of ordering keys wait for a call, so that a call that would wait for one of them is refused.
 //! A chain also has the parentage of a call, with which admission lets children go before their parents and ends
-//! recursions, and the number of maps around it.
+//! recursions, the number of maps around it, and the sender of its input.
 //!
 //! The chain is a part of the [lineage](crate::lineage), which steps, retries and peers inherit.
 //! An action gets it in `__OW_TRANSACTION_ID`, and OpenWhisk's client returns that as `X-Request-ID`. For other clients,
@@ -43,6 +43,36 @@ pub struct CallChain {
     pub(crate) accepted_web_call: Option<ActivationId>,
     /// Set by the shard for an item of a map that runs again alone. Its steps inherit it, and its requests do not.
     pub(crate) isolation: Option<Isolation>,
+    /// Set for the activation of a rule and for a flow that serves a web request. Its steps inherit it, and its requests do not.
+    pub(crate) sender: Option<Sender>,
+}
+
+/// Who chose the names in the input of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sender {
+    /// A caller with a key of the namespace, or a schedule that one has set up.
+    Member,
+    /// A visitor or the source of a feed, who can set no variable and no final parameter.
+    Outsider,
+    /// An outsider who can set no parameter at all, because the web action or the trigger has `protect-parameters`.
+    Restricted,
+}
+
+impl Sender {
+    const ALL: [Self; 3] = [Self::Member, Self::Outsider, Self::Restricted];
+
+    pub(crate) fn outside(protects_parameters: bool) -> Self {
+        if protects_parameters { Self::Restricted } else { Self::Outsider }
+    }
+
+    /// Stored with accepted work, so it never changes.
+    fn element(self) -> &'static str {
+        match self {
+            Self::Member => "member",
+            Self::Outsider => "outsider",
+            Self::Restricted => "restricted",
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +110,7 @@ impl CallChain {
             isolation: text
                 .split('.')
                 .find_map(|element| Isolation::ALL.into_iter().find(|it| it.element() == element)),
+            sender: text.split('.').find_map(|element| Sender::ALL.into_iter().find(|it| it.element() == element)),
         }
     }
 
@@ -95,8 +126,9 @@ impl CallChain {
         let holds_key = self.holds_key.then(|| HOLDS_KEY.to_owned());
         let web_call = self.accepted_web_call.map(|id| format!("{WEB_CALL}{id}"));
         let isolation = self.isolation.map(|isolation| isolation.element().to_owned());
-        let elements: Vec<String> =
-            holders.chain(holds_key).chain(parentage).chain(map_depth).chain(web_call).chain(isolation).collect();
+        let sender = self.sender.map(|sender| sender.element().to_owned());
+        let flags = map_depth.into_iter().chain(web_call).chain(isolation).chain(sender);
+        let elements: Vec<String> = holders.chain(holds_key).chain(parentage).chain(flags).collect();
         elements.join(".")
     }
 

@@ -7,12 +7,12 @@
 //! Source: apache/openwhisk `SequenceActions.scala`, `PrimitiveActions.scala`.
 
 mod conductor;
-mod connections;
 mod frame;
 mod outside;
 mod passed_error;
 mod redrive;
 pub(crate) mod retries;
+mod steps;
 
 use std::sync::Arc;
 
@@ -35,11 +35,11 @@ use whisp_entities::{
 use self::conductor::Continuation;
 pub(crate) use self::{
     conductor::action_name,
-    connections::connecting_first_steps,
     frame::state_bytes,
     outside::OutsideNames,
     passed_error::PassedError,
     redrive::{reopen, reroute_conductor},
+    steps::{KnownStep, connecting_first_steps, known_steps},
 };
 use crate::job::{self, Job, by_same_caller, failure};
 
@@ -80,7 +80,7 @@ pub(crate) enum Next {
     Step(NextStep),
     /// The record of the outermost flow.
     End(Box<Activation>),
-    /// Like `End`, because input from outside overrides a final parameter. No component has run.
+    /// Like `End`, because input from outside names a variable or a protected parameter. No component has run.
     Refused(Box<Activation>),
 }
 
@@ -101,11 +101,14 @@ impl Transition {
 pub(crate) async fn begin(
     entities: &Entities,
     work: &AcceptedWork,
-    action: &ResolvedAction,
+    action: &Arc<ResolvedAction>,
     outside: OutsideNames,
     mode: Mode,
 ) -> Transition {
     let flow = Flow { top: frame::open(work, action), outer: Vec::new(), steps: 0, blocking: mode == Mode::Blocking };
+    if !outside.is_empty() && outside.override_steps(&known_steps(entities, &work.namespace, action).await) {
+        return refuse(flow, Vec::new());
+    }
     let error = PassedError::default();
     let mut interpreter =
         Interpreter { entities, caller: work, flow, outside, error, mode, reused_id: None, failure: None };
@@ -121,7 +124,7 @@ pub(crate) async fn repeat(
     mut flow: Flow,
     policy: Option<RetryPolicy>,
 ) -> Transition {
-    let outside = OutsideNames::take(&mut flow);
+    let outside = OutsideNames::take(work, &mut flow);
     flow.top.record.logs.pop();
     flow.steps = flow.steps.saturating_sub(1);
     let (name, input) = (invoked_name(&work.action, work.binding.as_ref()), RawJson::checked(&work.arguments));
@@ -157,9 +160,8 @@ pub(crate) async fn resume(
         // A conductor must not handle this like the failure of a component.
         return abort(flow, &record.response);
     }
-    let of_step = OutsideNames::take(&mut flow);
-    // A conductor may pass its input on, whereas the result of a component is trusted.
-    let outside = if awaits_conductor(&flow) { of_step } else { OutsideNames::default() };
+    let of_step = OutsideNames::take(work, &mut flow);
+    let outside = if awaits_conductor(&flow) { of_step } else { of_step.after_component() };
     let may_pass_error = record.response.status != ActivationStatus::Success || awaits_conductor(&flow);
     let error = if may_pass_error { PassedError::of_record(record) } else { PassedError::default() };
     let mut interpreter =
@@ -175,7 +177,7 @@ fn abort(flow: Flow, response: &Response) -> Transition {
     Transition { finished, next: Next::End(outermost), failure: None }
 }
 
-/// Ends every frame of `flow` because input from outside overrides a final parameter.
+/// Ends every frame of `flow` because input from outside names a variable or a protected parameter.
 fn refuse(flow: Flow, mut finished: Vec<Activation>) -> Transition {
     let mut outermost = close_all(flow, &application_error(messages::FINAL_PARAMETERS), &mut finished);
     // The shard must not retry it, or any sender could fill the namespace's dead letters.
@@ -283,9 +285,11 @@ impl Interpreter<'_> {
         loop {
             next = match next {
                 Instruction::Call(name, input) => {
-                    self.outside.retain_members_of(&input);
+                    self.outside.pass_on(&input);
+                    // After a component, only the step is refused, so that its conductor can undo what has happened.
+                    let may_refuse = !self.outside.may_follow_component(&self.flow);
                     match resolve(self.entities, &self.flow, &name).await {
-                        Ok(action) if self.outside.override_final(&action) => {
+                        Ok(action) if may_refuse && self.outside.override_action(&action) => {
                             return refuse(self.flow, finished);
                         }
                         Ok(action) if action.action_type != ActionType::Primitive && !awaits_conductor(&self.flow) => {

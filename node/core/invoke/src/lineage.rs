@@ -13,7 +13,10 @@ use protocol::{
     trace::{self, TraceContext},
 };
 
-use crate::{call_chain::CallChain, trace_origin::TraceOrigin};
+use crate::{
+    call_chain::{CallChain, Sender},
+    trace_origin::TraceOrigin,
+};
 
 const TIME_SEPARATOR: char = '@';
 const INTERACTIVE_SUFFIX: &str = "-interactive";
@@ -73,6 +76,12 @@ impl<'a> Lineage<'a> {
         // The searches spare most calls the decoding.
         let may_have_one = work.transaction_id.contains('~') && work.transaction_id.contains(ELEMENT_PREFIX);
         may_have_one.then(|| Lineage::of(work).chain.isolation)?
+    }
+
+    /// Who chose the input of `work`, or of the flow that it is a step of.
+    pub(crate) fn sender(work: &AcceptedWork) -> Sender {
+        // The search spares most calls the decoding.
+        work.transaction_id.contains('~').then(|| Lineage::of(work).chain.sender).flatten().unwrap_or(Sender::Member)
     }
 
     pub fn with_chain(self, chain: CallChain) -> Self {
@@ -158,6 +167,10 @@ mod tests {
             let text = ["id", chain, trace].concat();
             let lineage = Lineage::decode(&text);
             assert_eq!((lineage.id, lineage.encode().as_ref()), ("id", text.as_str()));
+        }
+        for (text, sender) in [("id~whisp~outsider", Sender::Outsider), ("id~whisp~restricted", Sender::Restricted)] {
+            let lineage = Lineage::decode(text);
+            assert_eq!((lineage.chain.sender, lineage.encode().as_ref()), (Some(sender), text));
         }
         let text = "id~whisp~depth2.parent18446744073709551615.waiting2.in7.in4294967295";
         assert_eq!(Lineage::decode(text).encode(), text);

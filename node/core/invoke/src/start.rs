@@ -4,6 +4,7 @@
 //! have changed while it waited. [`Facts::read`] does the reading, so the decision itself has no I/O.
 
 mod feed_action;
+mod outside;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +25,7 @@ use whisp_entities::{
 use crate::{
     activations::record,
     context::Context,
-    flow::{self, OutsideNames},
+    flow,
     job::{Job, failure, with_current_cap},
     tasks,
 };
@@ -144,10 +145,8 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         return reject(&job.work, version, response, Visibility::Normal);
     }
 
-    // The action of a step may have been created or changed since its flow checked the input.
-    if action.is_final && job.flow.as_ref().is_some_and(|flow| OutsideNames::of_step(flow).override_final(&action)) {
-        let response = failure(ActivationStatus::ApplicationError, messages::FINAL_PARAMETERS);
-        return reject(&job.work, version, response, Visibility::Normal);
+    if let Err(text) = outside::check_names(job, &action) {
+        return reject(&job.work, version, failure(ActivationStatus::ApplicationError, text), Visibility::Normal);
     }
 
     let is_conducting = job.flow.as_deref().is_some_and(flow::awaits_conductor);
@@ -171,7 +170,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         let response = failure(ActivationStatus::ApplicationError, &error.to_string());
         return reject(&job.work, None, response, Visibility::Normal);
     }
-    if let Err(text) = feed_action::check(job, &action, feed_access) {
+    if let Err(text) = outside::check_variables(job).and_then(|()| feed_action::check(job, &action, feed_access)) {
         return reject(&job.work, version, failure(ActivationStatus::ApplicationError, text), Visibility::Normal);
     }
     if expands {

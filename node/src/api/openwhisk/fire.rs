@@ -8,13 +8,13 @@ use std::sync::Arc;
 use actix_web::HttpResponse;
 use protocol::{FullyQualifiedName, RawJson, entity::RuleStatus, json::Members, messages};
 use whisp_entities::arguments::rule_payload;
-use whisp_invoke::{Firing, RuleOutcome, has_active_rule, parameters_json};
+use whisp_invoke::{Firing, RuleOutcome, call_chain::Sender, has_active_rule, parameters_json};
 
 use super::invoke;
 use crate::api::request::{
     body::Body,
     error::ApiError,
-    extract::{Call, headers_json},
+    extract::{Call, headers_of_fire},
     idempotency::KeyedRequest,
 };
 
@@ -44,7 +44,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
     }
 
     let payload = call.state.keys.admit_json(payload);
-    let (parameters, headers) = (parameters_json(&trigger), headers_json(call.headers(), call.access.is_withheld));
+    let (parameters, headers) = (parameters_json(&trigger), headers_of_fire(call.headers()));
     let input = rule_payload(&parameters, &headers, &payload)?;
     let mut permits = Vec::new();
     let mut rules = Vec::new();
@@ -71,6 +71,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         parameters,
         headers,
         payload,
+        sender: Sender::Member,
         source_keys: None,
         rules,
         transaction_id: call.transaction.clone(),

@@ -52,11 +52,11 @@ pub fn extra_logging(request: &HttpRequest) -> bool {
     request.headers().get("x-ow-extra-logging").is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"on"))
 }
 
-/// The `__ow_headers` argument: an object of [`header_members`], without `authorization` if `withholds_key`.
-pub fn headers_json(headers: &HeaderMap, withholds_key: bool) -> RawJson {
+/// The `__ow_headers` argument of a fire: an object of [`header_members`], without the caller's credentials.
+pub fn headers_of_fire(headers: &HeaderMap) -> RawJson {
     let mut object = ObjectWriter::new(String::with_capacity(256));
     header_members(headers)
-        .filter(|(name, _)| !withholds_key || *name != "authorization")
+        .filter(|(name, _)| !["authorization", "proxy-authorization", "cookie"].contains(name))
         .for_each(|(name, value)| object.string(name, &value));
     object.into_json()
 }
@@ -448,13 +448,15 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_repeated_headers_reaches_the_action() {
+    fn a_fire_passes_on_the_last_of_repeated_headers_and_no_credentials() {
         let request = TestRequest::get()
             .append_header(("X-Twice", "first"))
             .append_header(("x-twice", "\"second\""))
+            .append_header(("Authorization", "Basic a"))
+            .append_header(("Cookie", "a=b"))
             .append_header(("X-Latin", &b"\xe4"[..]))
             .to_http_request();
-        let headers: serde_json::Value = headers_json(request.headers(), false).read().unwrap();
+        let headers: serde_json::Value = headers_of_fire(request.headers()).read().unwrap();
         assert_eq!(headers, serde_json::json!({"x-twice": "\"second\"", "x-latin": "\u{fffd}"}));
     }
 

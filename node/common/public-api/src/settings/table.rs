@@ -1,8 +1,8 @@
 //! Declares each setting. The names that the stored entities of `protocol` interpret themselves come from that crate.
 
 use protocol::{
-    EntityName, RawJson, annotations as names, incident::threshold::FailureThreshold, ordering::rule::RuleOrdering,
-    retry::RetryPolicy,
+    EntityName, RawJson, annotations as names, entity::Parameters, incident::threshold::FailureThreshold,
+    ordering::rule::RuleOrdering, retry::RetryPolicy,
 };
 
 use super::{
@@ -50,6 +50,12 @@ settings! {
         .described("Applies the [strict rules](functions.md#strict-rules) to the responses of a web action.");
     FINAL = Setting::new(names::FINAL, &[Function, Sequence], Flag)
         .described("Keeps callers from overriding stored or inherited parameters, except `null` ones.");
+    PROTECT_PARAMETERS = Setting::new("protect-parameters", &[Function, Sequence, Trigger], Flag)
+        .also_called(&["protect", "protectparams", "protectinputs"])
+        .described(
+            "Refuses a web request to the action, or an event of the trigger's feed, that \
+             [names a parameter](../functions/sequences.md#input-from-outside) of any step.",
+        );
     PROVIDE_API_KEY = Setting::new(names::PROVIDE_API_KEY, &[Function, App], Truthy)
         .also_called(&["providekey"])
         .described("Gives the code a key for the API. A new action gets `false`.");
@@ -127,6 +133,11 @@ settings! {
 }
 
 impl Setting {
+    /// Whether `annotations` give this [`Flag`] the JSON value `true`.
+    pub fn is_on(&self, annotations: &Parameters) -> bool {
+        annotations.get(self.name).is_some_and(|value| value.as_str() == "true")
+    }
+
     const fn new(name: &'static str, entities: &'static [Annotated], value: ValueType) -> Self {
         Self { name, entities, value, requires: None, synonyms: &[], description: "" }
     }

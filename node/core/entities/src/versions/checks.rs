@@ -9,6 +9,7 @@ use protocol::{
     messages,
 };
 use whisp_containers::kinds::BUILTIN;
+use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use crate::{Entities, EntityError, actions::check_kind_allowed, check_action_limits, sequences::Missing};
 
@@ -50,6 +51,7 @@ pub(super) struct Access<'a> {
     required_auth: Option<&'a str>,
     has_custom_options: bool,
     is_final: bool,
+    protects_parameters: bool,
     provides_api_key: bool,
 }
 
@@ -62,6 +64,7 @@ impl<'a> Access<'a> {
             required_auth: annotations::required_web_auth(given).map(RawJson::as_str),
             has_custom_options: annotations::has_web_custom_options(given),
             is_final: annotations::is_final(given),
+            protects_parameters: PROTECT_PARAMETERS.is_on(given),
             provides_api_key: annotations::provides_api_key(given),
         }
     }
@@ -75,6 +78,7 @@ impl<'a> Access<'a> {
             (REQUIRE_WHISK_AUTH, self.is_exported && changes_auth),
             (WEB_CUSTOM_OPTIONS, self.is_exported && current.has_custom_options && !self.has_custom_options),
             (FINAL, current.is_final && !self.is_final),
+            (PROTECT_PARAMETERS.name, self.is_exported && current.protects_parameters && !self.protects_parameters),
             (PROVIDE_API_KEY, self.provides_api_key && !current.provides_api_key),
         ])
     }
@@ -88,6 +92,7 @@ impl<'a> Access<'a> {
             (REQUIRE_WHISK_AUTH, self.required_auth != other.required_auth),
             (WEB_CUSTOM_OPTIONS, self.has_custom_options != other.has_custom_options),
             (FINAL, self.is_final != other.is_final),
+            (PROTECT_PARAMETERS.name, self.protects_parameters != other.protects_parameters),
         ])
     }
 }
@@ -106,6 +111,7 @@ mod tests {
         required_auth: None,
         has_custom_options: false,
         is_final: false,
+        protects_parameters: false,
         provides_api_key: false,
     };
     const PUBLIC: Access<'static> = Access { is_exported: true, ..PRIVATE };
@@ -119,6 +125,7 @@ mod tests {
             (Access { required_auth: Some("2"), ..PUBLIC }, SECURED, vec![REQUIRE_WHISK_AUTH]),
             (PUBLIC, Access { has_custom_options: true, ..PUBLIC }, vec![WEB_CUSTOM_OPTIONS]),
             (PRIVATE, Access { is_final: true, ..PRIVATE }, vec![FINAL]),
+            (PUBLIC, Access { protects_parameters: true, ..PUBLIC }, vec![PROTECT_PARAMETERS.name]),
             (Access { provides_api_key: true, ..PRIVATE }, PRIVATE, vec![PROVIDE_API_KEY]),
             (Access { is_app: true, ..PRIVATE }, PRIVATE, vec![app::ANNOTATION]),
             (PRIVATE, SECURED, vec![]),

@@ -31,6 +31,7 @@ use crate::{
     InvocationError, Invoked,
     flow::{self, Mode, NextStep, OutsideNames, Transition},
     job::{Job, failure},
+    lineage::Lineage,
     start::Visibility,
 };
 
@@ -97,14 +98,14 @@ impl Backlog {
     pub(super) async fn expand(
         self: &Arc<Self>,
         job: &Job,
-        action: &ResolvedAction,
+        action: &Arc<ResolvedAction>,
         policy: Option<RetryPolicy>,
         session: &Session,
     ) -> Result<(), Response> {
         let (entities, work) = (&self.context.entities, &job.work);
         let (transition, blocking) = match &job.flow {
             None => {
-                let of_fire = |parameters| OutsideNames::of_fire(&work.arguments, parameters);
+                let of_fire = |parameters| OutsideNames::of_fire(&work.arguments, parameters, Lineage::sender(work));
                 let outside = job.trigger_parameters.as_ref().map(of_fire).unwrap_or_default();
                 (flow::begin(entities, work, action, outside, Mode::Accepted(policy)).await, false)
             }

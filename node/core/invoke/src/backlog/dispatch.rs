@@ -335,7 +335,7 @@ impl Dispatcher {
     }
 
     /// This needs no grant: it runs no code, so another node repeats it if this one fails first.
-    async fn expand(&self, action: &ResolvedAction) -> Event<Session> {
+    async fn expand(&self, action: &Arc<ResolvedAction>) -> Event<Session> {
         let backlog = &self.backlog;
         if backlog.context.is_stopping() && !self.machine.is_granted() {
             return Event::Gone;

@@ -29,7 +29,7 @@ use whisp_entities::{
     retry_policy,
 };
 
-use super::Backlog;
+use super::{Backlog, legacy_fires};
 use crate::{
     FULL_PAUSE,
     activations::record::{self, Times},
@@ -219,6 +219,9 @@ impl Backlog {
             return Some(Loaded { job, policy, rejection: Some(rejection) });
         };
         (job.work.arguments, job.work.init_env) = input;
+        if job.trigger_parameters.is_some() {
+            legacy_fires::upgrade(&mut job.work);
+        }
         Some(Loaded { job, policy, rejection: None })
     }
 

@@ -1,88 +1,122 @@
-//! Keeps a web request or a webhook's event from overriding final parameters inside a flow.
+//! Keeps a web request or an event from setting what the owner has set.
 //!
-//! The names that the sender used follow the input through nested sequences and through conductors that pass them on,
-//! until the first component has run. Later steps trust their predecessor, as in OpenWhisk.
+//! Its names may never be those of variables, nor those of the final parameters of an action that gets it unchanged. With
+//! `protect-parameters`, they may not be those of any parameter of any step.
+//!
+//! The [known steps](super::known_steps) are checked before the input is acknowledged. A conductor chooses its components
+//! later, and any action may change while work waits, so the names also travel with the flow. Without
+//! `protect-parameters` they do so only as far as conductors pass them on, and until the first component has run.
 
 use std::collections::{BTreeSet, HashMap};
 
-use protocol::{RawJson, flow::Flow, json::Members};
+use protocol::{RawJson, command::AcceptedWork, flow::Flow, json::Members};
 use serde_json::json;
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::{job::HEADERS, web::CONTEXT_ARGUMENTS};
+use super::KnownStep;
+use crate::{call_chain::Sender, lineage::Lineage, web::CONTEXT_ARGUMENTS};
 
 /// Holds the number of a step and its names in the innermost frame while that step is current. The number is needed
 /// because a node of release 0.4.0 passes the annotation on to later steps.
 pub(super) const ANNOTATION: &str = "outsideNames";
 
-/// The members of a step's input that came from outside. Empty for a caller with a key.
+/// The names that a sender without a key has chosen. Empty for a caller with a key.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct OutsideNames(BTreeSet<String>);
+pub(crate) struct OutsideNames {
+    names: BTreeSet<String>,
+    protects_parameters: bool,
+}
 
 impl OutsideNames {
-    /// The names of a web request's query and body.
-    pub fn of_request(input: &str) -> Self {
-        let members = Members::parse(input);
-        Self::without_context(members.iter().flat_map(Members::iter).map(|(name, _)| name))
+    /// The names of a web request's query and body, or of an event.
+    pub fn of_input(input: &str, sender: Sender) -> Self {
+        Self::of_fire(input, &RawJson::empty_object(), sender)
     }
 
     /// The names in the `input` of a rule that do not have the value of the trigger's `parameters`.
-    pub fn of_fire(input: &str, parameters: &RawJson) -> Self {
-        let Some(members) = Members::parse(input).ok().filter(is_from_outside) else { return Self::default() };
-        let parameters = Members::parse(parameters.as_str());
+    pub fn of_fire(input: &str, parameters: &RawJson, sender: Sender) -> Self {
+        if sender == Sender::Member {
+            return Self::default();
+        }
+        let (members, parameters) = (Members::parse(input), Members::parse(parameters.as_str()));
         let stored: HashMap<&str, &str> =
             parameters.iter().flat_map(Members::iter).map(|(name, value)| (name, value.get())).collect();
-        let sent = members.iter().filter(|(name, value)| stored.get(name) != Some(&value.get()));
-        Self::without_context(sent.map(|(name, _)| name))
+        let sent =
+            members.iter().flat_map(Members::iter).filter(|(name, value)| stored.get(name) != Some(&value.get()));
+        let names = sent.map(|(name, _)| name).filter(|name| !CONTEXT_ARGUMENTS.contains(name));
+        Self { names: names.map(str::to_owned).collect(), protects_parameters: sender == Sender::Restricted }
     }
 
-    /// The names of the current step of `flow`.
-    pub fn of_step(flow: &Flow) -> Self {
+    /// The names of `work`, the current step of `flow`.
+    pub fn of_step(work: &AcceptedWork, flow: &Flow) -> Self {
         let saved = flow.top.record.annotations.get(ANNOTATION);
         match saved.and_then(|saved| saved.read::<(u32, BTreeSet<String>)>().ok()) {
-            Some((step, names)) if step == flow.steps => Self(names),
+            Some((step, names)) if step == flow.steps => {
+                Self { names, protects_parameters: Lineage::sender(work) == Sender::Restricted }
+            }
             _ => Self::default(),
         }
     }
 
     /// Like [`Self::of_step`], for a step that is no longer current afterwards.
-    pub(super) fn take(flow: &mut Flow) -> Self {
-        let names = Self::of_step(flow);
+    pub(super) fn take(work: &AcceptedWork, flow: &mut Flow) -> Self {
+        let names = Self::of_step(work, flow);
         flow.top.record.annotations.remove(ANNOTATION);
         names
     }
 
     /// Stores the names with the current step of `flow`.
     pub(super) fn save(&self, flow: &mut Flow) {
-        if !self.0.is_empty() {
-            flow.top.record.annotations.set(ANNOTATION, json!([flow.steps, self.0]));
+        if !self.is_empty() {
+            flow.top.record.annotations.set(ANNOTATION, json!([flow.steps, self.names]));
         }
     }
 
-    /// Forgets the names that a conductor has not passed on in `input`.
-    pub(super) fn retain_members_of(&mut self, input: &RawJson) {
-        if self.0.is_empty() {
+    /// The names that still count once a component has run.
+    pub(super) fn after_component(self) -> Self {
+        if self.protects_parameters { self } else { Self::default() }
+    }
+
+    /// Forgets the names that no longer count because a conductor has not passed them on in `input`.
+    pub(super) fn pass_on(&mut self, input: &RawJson) {
+        if self.is_empty() || self.protects_parameters {
             return;
         }
         let members = Members::parse(input.as_str());
-        let passed = members.iter().flat_map(Members::iter).filter_map(|(name, _)| self.0.take(name)).collect();
-        self.0 = passed;
+        let passed = members.iter().flat_map(Members::iter).filter_map(|(name, _)| self.names.take(name)).collect();
+        self.names = passed;
     }
 
-    pub fn override_final(&self, action: &ResolvedAction) -> bool {
-        self.0.iter().any(|name| action.is_final_parameter(name))
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
     }
 
-    fn without_context<'a>(names: impl Iterator<Item = &'a str>) -> Self {
-        Self(names.filter(|name| !CONTEXT_ARGUMENTS.contains(name)).map(str::to_owned).collect())
+    /// Whether a component may have run before the next step of `flow`, while the names still count.
+    pub(super) fn may_follow_component(&self, flow: &Flow) -> bool {
+        self.protects_parameters && flow.steps > 1
     }
-}
 
-/// Whether a fire came over HTTP and passes on no key. A webhook never passes on `authorization`, and its event has
-/// members only if it has a `content-type`. Other feeds have no headers, and their senders choose no names.
-fn is_from_outside(input: &Members<'_>) -> bool {
-    let headers = input.get(HEADERS).and_then(|headers| Members::parse(headers.get()).ok());
-    headers.is_some_and(|headers| !headers.is_empty() && headers.get("authorization").is_none())
+    /// Whether `action` must not run with these names.
+    pub fn override_action(&self, action: &ResolvedAction) -> bool {
+        self.override_with(action, action.is_final)
+    }
+
+    /// Whether any of `steps` must not run with these names.
+    pub fn override_steps(&self, steps: &[KnownStep]) -> bool {
+        steps.iter().any(|step| self.override_with(&step.action, step.is_first && step.action.is_final))
+    }
+
+    /// Whether the names include a protected one among the `parameters` of a trigger.
+    pub fn override_trigger(&self, parameters: &RawJson) -> bool {
+        let is_named = |members: Members<'_>| {
+            members.iter().any(|(name, value)| value.get() != "null" && self.names.contains(name))
+        };
+        self.protects_parameters && Members::parse(parameters.as_str()).is_ok_and(is_named)
+    }
+
+    fn override_with(&self, action: &ResolvedAction, is_final: bool) -> bool {
+        self.names.iter().any(|name| action.reserves(name, is_final || self.protects_parameters))
+    }
 }
 
 #[cfg(test)]
@@ -90,32 +124,39 @@ mod tests {
     use super::*;
     use crate::{
         flow::frame,
-        job::fixtures::{sequence, work},
+        job::fixtures::{action, sequence, work},
     };
 
-    fn listed(names: OutsideNames) -> String {
-        Vec::from_iter(names.0).join(" ")
+    fn listed(outside: OutsideNames) -> String {
+        Vec::from_iter(outside.names).join(" ")
     }
 
     #[test]
     fn only_what_a_keyless_sender_chose_in_a_fire_is_from_outside() {
         let parameters = RawJson::checked(r#"{"kept":1,"replaced":1}"#);
-        for (headers, expected) in [
-            (r#"{"content-type":"application/json"}"#, "new replaced"),
-            (r#"{"content-type":"application/json","authorization":"Basic a"}"#, ""),
-            ("{}", ""),
-        ] {
-            let input = format!(r#"{{"kept":1,"replaced":1,"replaced":2,"n\u0065w":3,"__ow_headers":{headers}}}"#);
-            assert_eq!(listed(OutsideNames::of_fire(&input, &parameters)), expected, "{headers}");
+        let input = r#"{"kept":1,"replaced":1,"replaced":2,"n\u0065w":3,"__ow_headers":{}}"#;
+        for (sender, expected) in [(Sender::Outsider, "new replaced"), (Sender::Member, "")] {
+            assert_eq!(listed(OutsideNames::of_fire(input, &parameters, sender)), expected);
         }
+    }
+
+    #[test]
+    fn variables_are_always_reserved_and_parameters_on_request() {
+        let action = action(r#"[{"key":"V","value":null,"init":true},{"key":"p","value":1},{"key":"n","value":null}]"#);
+        let refused = |sender| {
+            let is_refused =
+                |name: &&str| OutsideNames::of_input(&json!({ *name: 2 }).to_string(), sender).override_action(&action);
+            Vec::from_iter(["V", "p", "n", "other"].into_iter().filter(is_refused)).join(" ")
+        };
+        assert_eq!([Sender::Member, Sender::Outsider, Sender::Restricted].map(refused), ["", "V", "V p"]);
     }
 
     #[test]
     fn saved_names_belong_to_one_step() {
         let mut flow = Flow { top: frame::open(&work(), &sequence()), outer: Vec::new(), steps: 1, blocking: false };
-        OutsideNames::of_request(r#"{"a":1,"__ow_method":"get"}"#).save(&mut flow);
-        assert_eq!(listed(OutsideNames::of_step(&flow)), "a");
+        OutsideNames::of_input(r#"{"a":1,"__ow_method":"get"}"#, Sender::Outsider).save(&mut flow);
+        assert_eq!(listed(OutsideNames::of_step(&work(), &flow)), "a");
         flow.steps += 1;
-        assert_eq!(OutsideNames::of_step(&flow), OutsideNames::default());
+        assert_eq!(OutsideNames::of_step(&work(), &flow), OutsideNames::default());
     }
 }

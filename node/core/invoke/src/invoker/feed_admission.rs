@@ -9,6 +9,7 @@ use protocol::{
     identity::Identity,
     json::{Members, ObjectWriter},
     kv::watch,
+    messages,
 };
 use whisp_base::{clock, task::boxed};
 use whisp_entities::auth::{Authenticator, Role};
@@ -20,6 +21,7 @@ use whisp_feeds::{
     source::{Delivery, Event, Source},
     sources::{state, webhook::is_standard_header},
 };
+use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use super::{
     Firing, Invoker, RuleOutcome,
@@ -28,6 +30,8 @@ use super::{
     rules::ResolvedRule,
 };
 use crate::{
+    call_chain::Sender,
+    flow::OutsideNames,
     job::{HEADERS, members_with_headers},
     throttle::{FeedTurn, ShareUsed, Throttled},
 };
@@ -150,10 +154,14 @@ impl Invoker {
         let entities = &self.0.context.entities;
         let trigger = entities.trigger(name).await.map_err(refusal)?;
         let max_payload = self.max_event_bytes(owner).await?;
-        let (template, resolved) = self.template(owner, &trigger).await?;
+        let delivery = source.map(Source::delivery);
+        let sender = match delivery {
+            Some(Delivery::Schedule(_)) => Sender::Member,
+            _ => Sender::outside(PROTECT_PARAMETERS.is_on(&trigger.annotations)),
+        };
+        let (template, resolved) = self.template(owner, &trigger, sender).await?;
         let invocations = template.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count();
         let (allowed, is_active) = (self.0.context.config.backlog_limit, has_active_rule(&trigger));
-        let delivery = source.map(Source::delivery);
         // A stream leaves the last quarter of the backlog to callers and schedules.
         let allowed = if matches!(delivery, Some(Delivery::Stream)) { allowed - allowed / 4 } else { allowed };
         let room = allowed.saturating_sub(backlog) as usize;
@@ -217,6 +225,11 @@ impl Invoker {
                         payload,
                         self.0.context.with_source(transaction_of(source, payload), source.map(|it| it.name())),
                     );
+                    // Only a webhook has a sender who can be told.
+                    if reject_overriding(&mut firing) && matches!(delivery, Some(Delivery::Push)) {
+                        return Err(Refusal::Overrides);
+                    }
+                    check_input(&mut firing);
                     firing.source_keys = source_keys.next().flatten();
                     records.push(FeedRecord::Fire(Box::new(firing)));
                 }
@@ -226,7 +239,12 @@ impl Invoker {
     }
 
     /// A fire of `trigger` with an empty payload and the worst case of each rule, and those rules in the same order.
-    async fn template(&self, owner: &Identity, trigger: &Trigger) -> Result<(Firing, Vec<ResolvedRule>), Refusal> {
+    async fn template(
+        &self,
+        owner: &Identity,
+        trigger: &Trigger,
+        sender: Sender,
+    ) -> Result<(Firing, Vec<ResolvedRule>), Refusal> {
         let mut resolved = Vec::new();
         let mut rules: Vec<(RuleLink, RuleOutcome)> = Vec::new();
         for link in trigger.links() {
@@ -244,6 +262,7 @@ impl Invoker {
             parameters: parameters_json(trigger),
             headers: RawJson::empty_object(),
             payload: self.0.context.keys.admit_json(RawJson::empty_object()),
+            sender,
             source_keys: None,
             rules,
             transaction_id: new_transaction_id(),
@@ -272,7 +291,7 @@ fn with_payload(
 ) -> Firing {
     let (headers, payload) =
         split_secret_headers(payload).unwrap_or_else(|| (template.headers.clone(), payload.clone()));
-    let mut firing = Firing {
+    Firing {
         identity: Arc::clone(&template.identity),
         trigger: template.trigger.clone(),
         parameters: template.parameters.clone(),
@@ -282,17 +301,33 @@ fn with_payload(
         rules: template.rules.iter().zip(resolved).map(|((link, _), rule)| (link.clone(), rule.routed())).collect(),
         transaction_id,
         ..*template
-    };
+    }
+}
+
+/// Rejects the rules for which the event names a variable or a protected parameter, and returns whether there are any.
+fn reject_overriding(firing: &mut Firing) -> bool {
+    // This spares most events the parsing.
+    if firing.sender != Sender::Restricted && !firing.rules.iter().any(|(_, rule)| rule.has_parameters()) {
+        return false;
+    }
+    let (names, mut has_rejected) = (OutsideNames::of_input(firing.payload.as_str(), firing.sender), false);
+    for (_, rule) in firing.rules.iter_mut().filter(|(_, rule)| rule.refuses(&names, &firing.parameters)) {
+        *rule = RuleOutcome::Rejected(messages::FINAL_PARAMETERS.to_owned());
+        has_rejected = true;
+    }
+    has_rejected
+}
+
+/// Applies the checks that every fire gets.
+fn check_input(firing: &mut Firing) {
     if firing.rules.iter().any(|(_, rule)| rule.depends_on_input())
         && let Ok(input) = rule_payload(&firing.parameters, &firing.headers, &firing.payload)
     {
-        firing.rules = firing
-            .rules
+        firing.rules = std::mem::take(&mut firing.rules)
             .into_iter()
             .map(|(link, rule)| (link, rule.for_input(&input, &firing.parameters, &firing.payload)))
             .collect();
     }
-    firing
 }
 
 /// The `__ow_headers` of `event` and the rest of it, if a header may hold a credential. The headers of a fire are

@@ -23,6 +23,7 @@ use super::{Invoker, RuleOutcome, rules::Invoke};
 use crate::{
     InvocationError,
     backlog::{Candidate, Doubt, Proposed, may_still_commit, record_if_lost, release, with_key},
+    call_chain::Sender,
     context::DetachOnDrop,
     job::{Job, by_same_caller},
     lineage::Lineage,
@@ -41,6 +42,7 @@ pub struct Firing {
     pub parameters: RawJson,
     pub headers: RawJson,
     pub payload: AdmittedInput<RawJson>,
+    pub sender: Sender,
     /// The ordering keys that a feed's source gave the event.
     pub source_keys: Option<OrderingKeys>,
     /// All rules of the trigger, in order.
@@ -155,7 +157,9 @@ impl Invoker {
             let activation_id = ActivationId::new(clock::unix_ms());
             lines.push(log_line(link, outcome, activation_id));
             let RuleOutcome::Invoke(Invoke { action, may_retry_steps, .. }) = outcome else { continue };
-            let transaction_id = Lineage::of(&fire).below(id).encode().into_owned();
+            let mut lineage = Lineage::of(&fire).below(id);
+            lineage.chain.sender = Some(firing.sender);
+            let transaction_id = lineage.encode().into_owned();
             let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
             let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);

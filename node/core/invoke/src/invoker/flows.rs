@@ -9,13 +9,15 @@ use whisp_entities::resolved::ResolvedAction;
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
+    call_chain::Sender,
     flow::{
         self, Mode, Next, NextStep, OutsideNames,
         retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
+    lineage::Lineage,
     usage::{EndedCall, FlowHistory},
-    web::{self, HttpOutcome, Responder},
+    web::{self, HttpOutcome, Responder, Rules, StepExceptions},
 };
 
 const LOG_TARGET: &str = "node::invoke::flow::blocking";
@@ -24,7 +26,7 @@ impl Invoker {
     /// Runs the flow `action`. Not cancel safe: dropping it between two steps leaves the flow without a record.
     pub(super) async fn run_flow(
         self,
-        work: AcceptedWork,
+        mut work: AcceptedWork,
         action: Arc<ResolvedAction>,
         deadline: Instant,
         responder: Option<Arc<dyn Responder>>,
@@ -34,7 +36,11 @@ impl Invoker {
         let _active = context.active.register(&work, None, &action);
         let outside = match responder {
             None => OutsideNames::default(),
-            Some(_) => OutsideNames::of_request(&work.arguments),
+            Some(_) => {
+                let sender = Sender::outside(action.protects_parameters);
+                Lineage::update(&mut work, |lineage| lineage.chain.sender = Some(sender));
+                OutsideNames::of_input(&work.arguments, sender)
+            }
         };
         let mut transition = flow::begin(&context.entities, &work, &action, outside, Mode::Blocking).await;
         // This status stays only if the flow continues as accepted work.
@@ -42,7 +48,7 @@ impl Invoker {
             && let Next::Step(step) = &mut transition.next
             && let Some(position) = &mut step.job.flow
         {
-            HttpOutcome::accepted().annotate(outermost_mut(position));
+            HttpOutcome::accepted(Rules::of(&action.action)).annotate(outermost_mut(position));
             web::note_request(outermost_mut(position), &work);
         }
         if responder.is_some()
@@ -52,6 +58,7 @@ impl Invoker {
         }
         // Free the payload, unless it is small. An incident must not show its values.
         let (work, mut history) = (by_same_caller(&work, &action), FlowHistory::new({ work }.arguments));
+        let mut exceptions = StepExceptions::default();
         loop {
             for record in transition.finished {
                 context.end_without_run(&work, record);
@@ -59,7 +66,8 @@ impl Invoker {
             let (job, step) = match transition.next {
                 Next::End(mut record) => {
                     if let Some(responder) = &responder {
-                        responder.respond(&record.response).annotate(&mut record);
+                        exceptions.mark_flow(&mut record, history.last_step.as_deref());
+                        responder.respond(&record).annotate(&mut record);
                         if !web::is_notable(&record, work.received_ms) {
                             web::forget_request(&mut record);
                         }
@@ -88,6 +96,9 @@ impl Invoker {
             transition = match self.run_step(job, step, &position, deadline).await {
                 Ok(Invoked::Done(record)) => {
                     let record = history.last_step.insert(record);
+                    if responder.is_some() {
+                        exceptions.note(record);
+                    }
                     flow::resume(&context.entities, &work, Arc::unwrap_or_clone(position), record, Mode::Blocking).await
                 }
                 Ok(Invoked::Accepted(_)) => {

@@ -14,7 +14,7 @@ use protocol::{
 use whisp_entities::{EntityError, resolved::ResolvedAction};
 
 use super::Invoker;
-use crate::flow;
+use crate::flow::{self, KnownStep, OutsideNames};
 
 const LOG_TARGET: &str = "node::invoke::accepted::rules";
 
@@ -69,8 +69,7 @@ pub struct Invoke {
     pub(super) action: Arc<ResolvedAction>,
     /// The action is a flow with a step that may be retried.
     pub(super) may_retry_steps: bool,
-    /// The built-in actions that take credentials and may get the fire's input unchanged.
-    connecting: Vec<Arc<ResolvedAction>>,
+    steps: Arc<[KnownStep]>,
     ordering: Option<OrderingPolicy>,
 }
 
@@ -104,14 +103,27 @@ impl RuleOutcome {
 
     /// Whether [`Self::for_input`] can change the outcome, and so must be called for each fire.
     pub fn depends_on_input(&self) -> bool {
-        matches!(self, Self::Invoke(Invoke { action, connecting, .. }) if action.is_final || !connecting.is_empty())
+        let Self::Invoke(Invoke { action, steps, .. }) = self else { return false };
+        action.is_final || steps.iter().any(KnownStep::is_connecting)
+    }
+
+    /// Whether [`Self::refuses`] can be true for a trigger without parameters.
+    pub(super) fn has_parameters(&self) -> bool {
+        matches!(self, Self::Invoke(Invoke { steps, .. }) if steps.iter().any(|step| !step.action.takes_payload_as_is()))
+    }
+
+    /// Whether an event with `names` would set a variable or a protected parameter, also among those of the `trigger`.
+    pub(super) fn refuses(&self, names: &OutsideNames, trigger: &RawJson) -> bool {
+        matches!(self, Self::Invoke(Invoke { steps, .. }) if names.override_steps(steps) || names.override_trigger(trigger))
     }
 
     /// Rejects the rule if `input` overrides a final parameter, or if the fire's `payload` redirects a credential among
     /// the trigger's `parameters`. All are JSON objects, and `input` is made of the other two.
     pub fn for_input(self, input: &RawJson, parameters: &RawJson, payload: &RawJson) -> Self {
-        let Self::Invoke(Invoke { action, connecting, .. }) = &self else { return self };
-        if let Err(redirect) = connecting.iter().try_for_each(|action| action.check_fire(parameters, payload)) {
+        let Self::Invoke(Invoke { action, steps, .. }) = &self else { return self };
+        let check = |step: &KnownStep| step.action.check_fire(parameters, payload);
+        let checked = steps.iter().filter(|step| step.is_connecting()).try_for_each(check);
+        if let Err(redirect) = checked {
             return Self::Rejected(redirect.to_string());
         }
         if action.is_final && action.arguments(input.as_str()).is_err() {
@@ -174,7 +186,7 @@ impl Invoker {
             Ok(()) => RuleOutcome::Invoke(Invoke {
                 action: Arc::clone(action),
                 may_retry_steps: flow::retries::may_retry_steps(entities, caller, action).await,
-                connecting: flow::connecting_first_steps(entities, caller, action).await,
+                steps: flow::known_steps(entities, caller, action).await.into(),
                 ordering,
             }),
             Err(error) => RuleOutcome::of_error(link, error),

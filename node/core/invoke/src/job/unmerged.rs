@@ -30,6 +30,11 @@ impl Unmerged {
         Box::new(Self { origin, merged: None, own: None })
     }
 
+    /// The arguments of `work` without any parameters of its action.
+    pub fn own_arguments<'a>(&'a self, work: &'a AcceptedWork) -> &'a str {
+        self.own.as_ref().map_or(&work.arguments, |(arguments, _)| arguments)
+    }
+
     pub fn merge(
         &mut self,
         work: &mut AcceptedWork,

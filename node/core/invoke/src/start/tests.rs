@@ -57,6 +57,25 @@ fn only_a_rule_is_checked_against_final_parameters_again() {
 }
 
 #[test]
+fn waiting_input_from_outside_sets_no_variable_that_was_added_since() {
+    let (before, after) = (action(r#"[{"key":"a","value":1}]"#), action(r#"[{"key":"own","value":0,"init":true}]"#));
+    let web_call = format!("web{}", work().activation_id);
+    for (chain, trigger_parameters, is_refused) in [
+        ("outsider", Some("{}"), true),
+        ("outsider", Some(r#"{"own":1}"#), false),
+        ("member", Some("{}"), false),
+        (&*web_call, None, true),
+    ] {
+        let mut job = job(Some(if trigger_parameters.is_some() { Origin::Rule } else { Origin::Attempt }));
+        job.work.transaction_id = format!("t~whisp~{chain}");
+        job.trigger_parameters = trigger_parameters.map(protocol::RawJson::checked);
+        assert_eq!(outcome(decide(&mut job, facts(Standing::Active, &before))), "run");
+        let outcome = outcome(decide(&mut job, facts(Standing::Active, &after)));
+        assert_eq!(outcome.contains(messages::FINAL_PARAMETERS), is_refused, "{chain}: {outcome}");
+    }
+}
+
+#[test]
 fn the_work_of_a_blocked_or_deleted_user_ends_without_a_record() {
     for caller in [Standing::Blocked, Standing::Deleted] {
         for action in [action("[]"), sequence()] {

@@ -22,7 +22,10 @@ use whisp_entities::{
 };
 use whisp_invoke::{media_type::MediaType, web::CONTEXT_ARGUMENTS};
 
-use super::{Forwarded, target::Target};
+use super::{
+    Forwarded,
+    target::{SECRET_HEADER, Target},
+};
 use crate::api::{
     request::extract::header_members,
     transport::{
@@ -70,7 +73,7 @@ pub struct Input<'a> {
     /// The path after the action's name.
     pub path: &'a str,
     pub caller: Option<&'a Identity>,
-    /// Whether `authorization` holds a key that the action must not get.
+    /// Whether `authorization` holds a key of this platform, which no action gets.
     pub withholds_key: bool,
     pub content: &'a Content,
     pub body: &'a [u8],
@@ -100,7 +103,7 @@ impl Input<'_> {
     /// Merges, from lowest to highest precedence: stored parameters, the `__ow_` context, the query, the body.
     ///
     /// # Errors
-    /// Malformed JSON, or a reserved or final name in the query or body. Neither applies in raw mode.
+    /// Malformed JSON, or a reserved name, a variable or a protected parameter in the query or body. Neither applies in raw mode.
     pub fn arguments(&self, target: &Target, keys: &Authenticator) -> Result<AdmittedInput<Arguments>, ArgumentsError> {
         let content = match self.content {
             Content::Absent if !self.body.is_empty() => &Content::Unknown,
@@ -124,6 +127,8 @@ impl Input<'_> {
         for (name, value) in header_members(self.request.headers()) {
             match content {
                 _ if self.withholds_key && name == "authorization" => {}
+                // Viewers must not learn the token from a function that logs its arguments.
+                _ if name == SECRET_HEADER => {}
                 _ if self.forwarded.is_some_and(|forwarded| forwarded.replaces(name)) => {}
                 _ if self.claims_address(name) => {}
                 Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
@@ -179,7 +184,8 @@ impl Input<'_> {
                 payload.string(name, value);
             }
         }
-        if names.iter().any(|name| action.is_final_parameter(name) || CONTEXT_ARGUMENTS.contains(name)) {
+        let protects_parameters = action.is_final || action.protects_parameters;
+        if names.iter().any(|name| action.reserves(name, protects_parameters) || CONTEXT_ARGUMENTS.contains(name)) {
             return Err(ArgumentsError::Final);
         }
         Ok(())

@@ -76,7 +76,7 @@ use crate::api::{
     transport::proxies::client_address,
 };
 
-/// After this long without a result or a stream the caller gets 202, and the activation continues.
+/// After this long without a result or a stream the caller gets 202 or 504, and the activation continues.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The methods that reach an action, in the order that OpenWhisk lists them.
 const METHODS: &str = "OPTIONS, GET, DELETE, POST, PUT, HEAD, PATCH";
@@ -86,7 +86,7 @@ const NOT_READY: &str = "Response not yet ready.";
 ///
 /// The action's response · 200 preflight · 202 still running · 400 bad request, action failure or invalid result ·
 /// 401 `require-whisk-auth` · 403 private provider · 404 missing or not exported · 405 · 406 · 413 · 415 · 429 ·
-/// 500 action failure or invalid result with `web-strict` · 503.
+/// 500 uncaught exception, and with `web-strict` any failure or invalid result · 503 · 504 still running, with `web-strict`.
 pub async fn answer(
     request: &HttpRequest,
     path: &str,
@@ -210,7 +210,7 @@ impl WebCall<'_> {
             return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
         }
         let key = self.caller();
-        let withholds_key = key.as_ref().is_some_and(|key| key.access.is_withheld);
+        let withholds_key = key.is_some();
         let caller = key.filter(|key| key.access.role >= Role::Invoker).map(|key| key.identity);
         // Browsers send no credentials with a preflight.
         if !is_options && !target.admits(self.header(SECRET_HEADER), caller.as_deref()) {
@@ -244,7 +244,7 @@ impl WebCall<'_> {
         let response = match arguments {
             Ok(arguments) => match self.invoke(target, arguments, Arc::clone(&responder), permit).await {
                 Ok(Answered::Whole(Invoked::Done(record))) => {
-                    let response = responder.take_reply(&record.response).map(|reply| reply.into_response(None));
+                    let response = responder.take_reply(&record).map(|reply| reply.into_response(None));
                     let response = self.of_activation(&record.activation_id, response, target.rules)?;
                     let admitted = body.budget().results.admit(&target.owner.namespace, response);
                     admitted.unwrap_or_else(|error| {
@@ -260,7 +260,8 @@ impl WebCall<'_> {
                 }
                 Ok(Answered::Whole(Invoked::Accepted(id))) => {
                     self.note_unanswered(target, id);
-                    let mut response = indented(self.error_shaped(StatusCode::ACCEPTED, NOT_READY));
+                    let status = StatusCode::from_u16(target.rules.late_status()).expect("it is an HTTP status");
+                    let mut response = indented(self.error_shaped(status, NOT_READY));
                     respond::name_activation(&mut response, &id);
                     response
                 }
