@@ -5,6 +5,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `platform` | what differs between Linux, macOS and Windows |
+//! | [`protection`] | where `whisp` protects parameters from outside input |
 //! | `error` | [`Error`]: one line and an exit code |
 //! | `host_messages` | recognizing the error texts of hosts |
 //! | `launcher_output` | recognizing what runtimes print |
@@ -71,6 +72,7 @@ pub mod platform;
 pub mod problem;
 pub mod progress;
 mod properties;
+pub mod protection;
 mod route;
 #[doc(hidden)]
 pub mod scalars;

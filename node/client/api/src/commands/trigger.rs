@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use protocol::annotations::FEED;
 use serde_json::{Value, json, value::RawValue};
-use whisp_public_api::settings::Annotated;
+use whisp_public_api::settings::{Annotated, PROTECT_PARAMETERS};
 
 use super::{
     activation::fire::warn_of_refusals,
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
     output::{self, bold},
+    protection,
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -135,7 +136,9 @@ impl Put {
 
     fn create(&self, target: &Target, feed: Option<&Name>) -> Result<(), Error> {
         let (definition, for_feed) = self.split(feed)?;
-        let annotations = pairs(with_feed(self.annotations.read_for(Annotated::Trigger)?, feed));
+        let annotations = with_feed(self.annotations.read_for(Annotated::Trigger)?, feed);
+        let is_webhook = feed.is_some_and(|feed| protection::suits_feed(&feed.to_string()));
+        let annotations = pairs(with_protection(annotations, is_webhook.then_some(true)));
         let reply = target.put(Write::Create, &Definition { annotations, ..definition })?;
         if let Some(feed) = feed {
             let invocation = target.client.feed(feed, &target.name, Lifecycle::Create, &for_feed).map_err(|error| {
@@ -166,7 +169,8 @@ impl Put {
         let annotations = self.annotations.read_for(Annotated::Trigger)?;
         if !annotations.is_empty() {
             // The host replaces all annotations, and a trigger without this one could not stop its feed.
-            definition.annotations = pairs(with_feed(annotations, feed_of(&stored).as_ref()));
+            let annotations = with_feed(annotations, feed_of(&stored).as_ref());
+            definition.annotations = pairs(with_protection(annotations, stored.annotation(PROTECT_PARAMETERS.name)));
         }
         let changes_trigger = !definition.parameters.is_empty() || !definition.annotations.is_empty();
         // The feed goes first because it is the likelier to refuse, and then nothing has changed.
@@ -187,6 +191,14 @@ impl Put {
 
 fn with_feed(mut annotations: Values, feed: Option<&Name>) -> Values {
     annotations.extend(feed.map(|feed| (FEED.to_owned(), raw(feed.to_string()))));
+    annotations
+}
+
+/// Sets `protect-parameters` to `default`, unless it is among the given `annotations`.
+fn with_protection(mut annotations: Values, default: Option<bool>) -> Values {
+    if let Some(protects) = default {
+        annotations.entry(PROTECT_PARAMETERS.name.to_owned()).or_insert_with(|| raw(protects));
+    }
     annotations
 }
 

@@ -4,6 +4,8 @@ use std::{collections::HashMap, iter::successors};
 
 use protocol::annotations::FINAL;
 use serde_json::Value;
+use whisp_client::protection;
+use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use crate::{
     problem::Problem,
@@ -17,8 +19,24 @@ pub(crate) fn is_secret(value: &Value) -> bool {
         || value.as_str().is_some_and(|text| !text.is_empty())
 }
 
-/// Warns of each web sequence whose callers can replace inputs of its first step. The sequence's own `final` covers only
-/// the inputs of its package.
+/// Gives web actions and webhooks `protect-parameters`, unless the manifest decides otherwise.
+pub(super) fn protect_parameters(entities: &mut [Entity]) {
+    for entity in entities {
+        let annotation = |key: &str| entity.annotations.get(key).cloned();
+        let is_wanted = match &entity.spec {
+            Spec::Trigger(Some(feed)) => protection::suits_feed(&feed.action.name),
+            Spec::Sequence(_) => protection::is_missing_on_action(true, annotation),
+            Spec::Action(_) => protection::is_missing_on_action(false, annotation),
+            _ => false,
+        };
+        if is_wanted {
+            entity.annotations.entry(PROTECT_PARAMETERS.name).or_insert(Value::Bool(true));
+        }
+    }
+}
+
+/// Warns of each web sequence whose callers can replace inputs of its first step, which happens only under the name
+/// `wskdeploy`. The sequence's own `final` covers only the inputs of its package.
 pub(super) fn unprotected_inputs(entities: &[Entity]) -> Vec<Problem> {
     let by_name: HashMap<&str, &Entity> = entities.iter().map(|entity| (entity.name.as_str(), entity)).collect();
     let first_step = |entity: &&Entity| {
@@ -39,5 +57,6 @@ pub(super) fn unprotected_inputs(entities: &[Entity]) -> Vec<Problem> {
         );
         (!step.annotations.contains_key(FINAL)).then(|| step.at.problem(message))
     };
-    entities.iter().filter(|entity| entity.is_web()).filter_map(warning).collect()
+    let is_undecided = |entity: &&Entity| entity.is_web() && !entity.annotations.contains_key(PROTECT_PARAMETERS.name);
+    entities.iter().filter(is_undecided).filter_map(warning).collect()
 }

@@ -17,6 +17,7 @@ pub(super) fn link(project: &mut Project, problems: &mut Vec<Problem>) {
     check_names(&project.entities, problems);
     link_routes(project, problems);
     link_feeds(&mut project.entities);
+    protection::protect_parameters(&mut project.entities);
     project.warnings.extend(protection::unprotected_inputs(&project.entities));
     order_sequences(&mut project.entities, problems);
 }

@@ -1,13 +1,42 @@
-//! The flag `--env`, and the warning about the parameters that an update removes.
+//! The flag `--env`, the protection of parameters, and the warning about the parameters that an update removes.
+
+use protocol::annotations::{CONDUCTOR, WEB_EXPORT};
+use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use crate::{
     Collection, Error, Name,
     commands::{
-        entity::{Entity, Target},
-        values::{Pair, raw},
+        entity::{Definition, Entity, Target, Write},
+        values::{Pair, Values, raw},
     },
+    platform, protection,
     secrets::parse_name,
 };
+
+/// Adds `protect-parameters` to the `annotations` of a write that makes a web action or a flow, unless its owner has decided.
+pub(super) fn protect(
+    target: &Target,
+    write: Write,
+    definition: &Definition,
+    annotations: &mut Values,
+) -> Result<(), Error> {
+    let is_sequence = definition.exec.as_ref().map(|exec| exec.kind == "sequence");
+    let is_given = |key: &str| annotations.get(key).is_some_and(|value| value.get() != "false");
+    if platform::is_wsk() || !(is_sequence == Some(true) || is_given(WEB_EXPORT) || is_given(CONDUCTOR)) {
+        return Ok(());
+    }
+    let stored = if write == Write::Update { target.find()?.unwrap_or_default() } else { Entity::default() };
+    let is_deleted = |key: &str| definition.del_annotations.iter().any(|deleted| deleted == key);
+    let annotation = |key: &str| match annotations.get(key) {
+        Some(value) => serde_json::from_str(value.get()).ok(),
+        None => stored.annotation(key).filter(|_| !is_deleted(key)),
+    };
+    let is_sequence = is_sequence.unwrap_or(stored.exec.kind == "sequence");
+    if protection::is_missing_on_action(is_sequence, annotation) && !is_deleted(PROTECT_PARAMETERS.name) {
+        annotations.insert(PROTECT_PARAMETERS.name.to_owned(), raw(true));
+    }
+    Ok(())
+}
 
 /// Adds the variables of `--env` flags to `parameters`, in place of those of the same name.
 pub(super) fn add_variables(parameters: &mut Vec<Pair>, flags: &[String]) -> Result<(), Error> {

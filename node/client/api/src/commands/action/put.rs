@@ -147,6 +147,10 @@ impl Put {
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
         warn_of_annotations(&given_keys, &annotations, definition.exec.as_ref(), write);
+        // The versions of a canary must agree on it.
+        if canary.is_none() {
+            parameters::protect(&target, write, &definition, &mut annotations)?;
+        }
         let path = self.source.as_deref().filter(|_| !self.copy).map(Path::new);
         let names_source = !self.sequence && crate::commands::property::program() != "wsk";
         if let Some(name) = path.and_then(source::trace_name).filter(|_| names_source) {
@@ -310,6 +314,7 @@ impl Put {
         for target in code.iter().flat_map(|code| &code.outside) {
             output::warning(format_args!("the archive includes '{}', which a link points to", target.display()));
         }
+        code.iter().flat_map(|code| &code.warnings).for_each(|warning| output::warning(output::clean(warning)));
         if let Some(warning) = code.as_ref().and_then(source::native::foreign_module_warning) {
             output::warning(warning);
         }

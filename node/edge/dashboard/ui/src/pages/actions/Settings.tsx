@@ -8,7 +8,7 @@ import { formatDateTime, formatDuration } from '../../format';
 import { Parameters } from '../parameters/Parameters';
 import { AttachedSecrets } from '../secrets/AttachedSecrets';
 import { KeyValues } from './KeyValues';
-import { isApp, isStatic, isWeb, kindOf, WEB_STRICT, webAnnotations } from './traits';
+import { isApp, isStatic, isWeb, kindOf, missingProtection, WEB_STRICT, webAnnotations } from './traits';
 
 const LIMITS = [
   ['memory', 'Memory (MB)'],
@@ -76,6 +76,7 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
   const willBeStrict = strict ?? (storedStrict ?? !isWeb(action)) === true;
   async function save() {
     const annotations = willBeWeb === isWeb(action) ? [] : webAnnotations(willBeWeb);
+    if (willBeWeb && !isWeb(action)) annotations.push(...missingProtection(action, true));
     if (willBeWeb && (willBeStrict !== (storedStrict === true) || strict !== undefined)) {
       annotations.push({ key: WEB_STRICT, value: willBeStrict });
     }

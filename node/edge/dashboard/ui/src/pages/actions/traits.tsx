@@ -36,6 +36,16 @@ export function webAnnotations(isOn: boolean): KeyValue[] {
   ];
 }
 
+/** Keeps web requests and a webhook's events from overriding the parameters of any step. */
+export const PROTECT_PARAMETERS = 'protect-parameters';
+
+/** What a web action needs beside its own `final` to protect its parameters, unless its owner has decided. */
+export function missingProtection(action: Annotated, isFinalSet: boolean): KeyValue[] {
+  const isFlow = kindOf(action) === 'sequence' || Boolean(annotation(action, 'conductor'));
+  const isMissing = annotation(action, PROTECT_PARAMETERS) === undefined && (isFlow || !isFinalSet);
+  return isMissing ? [{ key: PROTECT_PARAMETERS, value: true }] : [];
+}
+
 /** Under the strict rules, every failure of a web action answers 500. */
 export const WEB_STRICT = 'web-strict';
 

@@ -5,6 +5,7 @@ import { nameProblem } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
 import { session } from '../../api/session';
 import type { Activation } from '../../api/types';
+import { PROTECT_PARAMETERS } from '../actions/traits';
 import type { Feed } from './types';
 import { keepWarnings } from './warnings';
 
@@ -77,7 +78,9 @@ function failureText(activation: unknown): string | undefined {
 /** Deletes the trigger again if its feed cannot be created. */
 export async function createTriggerWithFeed(name: string, feed: string, parameters: object): Promise<void> {
   const path = apiPath('triggers', name);
-  await request('PUT', path, { body: { annotations: [{ key: 'feed', value: qualifyAction(feed) }] } });
+  // A binding of a webhook's package may have any name.
+  const protection = /(^|\/)(receive|webhook)$/.test(feed) ? [{ key: PROTECT_PARAMETERS, value: true }] : [];
+  await request('PUT', path, { body: { annotations: [{ key: 'feed', value: qualifyAction(feed) }, ...protection] } });
   try {
     await invokeFeed(feed, name, 'CREATE', parameters);
   } catch (error) {
