@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `flags` | the flags that apps and actions share |
 //! | `dockerfile` | what to build, and what an app remembers of it |
+//! | `context` | keeps secrets out of an image |
 //! | `builder` | runs Docker, Podman or Buildah |
 //! | `tarball`, `saved` | read an archive's files, and find the image among them |
 //! | `pack` | verifies and compresses a layer |
 //! | `transfer` | sends the missing layers, and downloads a stored image |
 
 mod builder;
+mod context;
 mod dockerfile;
 mod flags;
 mod pack;
@@ -106,6 +108,7 @@ impl ImageSource {
     pub fn preview(&self, client: &Client) -> Result<Image, Error> {
         let support = client.build_support()?;
         let architectures = architectures(&support)?;
+        self.build().map_or(Ok(()), DockerBuild::check_context)?;
         let Self::Archive(path) = self else {
             return Ok(Image { name: UNBUILT_IMAGE.to_owned(), files: Value::Null, volumes: Vec::new() });
         };

@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub mod advice;
 mod archive;
+pub mod filter;
 mod git_index;
 #[doc(hidden)]
 pub mod native;
@@ -10,6 +11,7 @@ pub mod native;
 pub mod private;
 #[doc(hidden)]
 pub mod project;
+mod references;
 mod script;
 #[doc(hidden)]
 pub mod tokens;
@@ -20,9 +22,10 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+pub use whisp_plan::secret_files::IGNORE_FILE;
 use whisp_public_api::languages::{self, Language, Preparation};
 
-pub use self::archive::{Archive, IGNORE_FILE, IgnoreRule, is_executable};
+pub use self::archive::{Archive, LACKS_VARIABLE_FILES, Reason, Withheld, is_executable, some};
 pub(crate) use self::archive::{read_chunks, temporary_file};
 use crate::{Error, text};
 
@@ -52,11 +55,13 @@ pub struct Code {
     pub kind: Option<&'static str>,
     /// The targets of symbolic links that lead out of the folder. Their contents were copied into the archive.
     pub outside: Vec<PathBuf>,
+    /// They name what the filter has withheld.
+    pub warnings: Vec<String>,
 }
 
 impl Code {
     fn archive(bytes: &[u8], kind: Option<&'static str>) -> Self {
-        Self { text: STANDARD.encode(bytes), binary: true, kind, outside: Vec::new() }
+        Self { text: STANDARD.encode(bytes), binary: true, kind, outside: Vec::new(), warnings: Vec::new() }
     }
 }
 
@@ -104,7 +109,7 @@ pub fn load(path: &Path) -> Result<Code, Error> {
     if text.starts_with("#!") {
         text = text.replace("\r\n", "\n");
     }
-    Ok(Code { text, binary: false, kind, outside: Vec::new() })
+    Ok(Code { text, binary: false, kind, outside: Vec::new(), warnings: Vec::new() })
 }
 
 /// `None` unless the file is a Linux executable or a zip.

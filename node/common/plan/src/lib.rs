@@ -38,12 +38,14 @@ pub mod programs;
 mod provider;
 mod providers;
 pub mod recipe;
+pub mod secret_files;
 mod selection;
 mod server_signs;
 mod sessions;
 pub mod settings;
 pub mod shell;
 mod site;
+pub mod site_login;
 pub mod sqlite;
 pub mod stock;
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 mod compose;
 mod dockerfile;
+mod dockerignore;
 mod implied_volumes;
 mod instructions;
 mod location;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::{
     compose::{ComposeService, own_services},
+    dockerignore::{CopiedSources, DockerIgnore},
     location::{Location, find_dockerfile, locate},
     script::{commands, invocation},
     start::StartCommand,

@@ -79,9 +79,6 @@ pub(crate) fn apply_staticfile(tree: &FileTree, plan: &mut BuildPlan) {
     if !unused.is_empty() {
         plan.warnings.push(format!("these settings of the Staticfile are not applied: {}", unused.join(", ")));
     }
-    if tree.has("Staticfile.auth") {
-        plan.warnings.push("Staticfile.auth is not applied, so the site asks for no password".to_owned());
-    }
 }
 
 fn switch(value: &Value) -> Option<bool> {

@@ -5,6 +5,7 @@
 //! the client's [`warning`] reports. No message shows a value, because it may be a secret.
 
 pub mod min_warm;
+pub mod protection;
 #[cfg(test)]
 mod reference;
 pub mod retry;
@@ -149,13 +150,14 @@ fn looks_off(value: &RawJson) -> bool {
 }
 
 /// The annotations for which the node refuses `subject`, each with the text of its 400.
-pub fn refusals<'a>(subject: &'a Subject<'_>) -> impl Iterator<Item = (&'static str, String)> + 'a {
+pub fn refusals<'a>(subject: &'a Subject<'_>) -> impl Iterator<Item = (&'a str, String)> + 'a {
     let of_values = ALL.iter().filter_map(|setting| match setting.flaw(subject)? {
         Flaw::Refused(text) => Some((setting.name, text)),
         Flaw::Surprising(_) => None,
     });
     let of_apps = app::unsupported_annotations(subject.annotations).filter(|_| subject.entity == Annotated::App);
-    of_apps.map(|name| (name, format!("An app cannot have the annotation '{name}'."))).chain(of_values)
+    let declared = of_apps.map(|name| (name, format!("An app cannot have the annotation '{name}'."))).chain(of_values);
+    declared.map(|(name, text)| -> (&'a str, String) { (name, text) }).chain(protection::refusals(subject))
 }
 
 /// # Errors

@@ -174,7 +174,7 @@ impl HeaderLine {
             return Err("a header must be `Name: value` or `! Name`, on one line".into());
         }
         if name == "basic-auth" {
-            return Err(LineProblem::BASIC_AUTH);
+            return Err("`Basic-Auth` is not supported".into());
         }
         if RESERVED.contains(&name.as_str()) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             return Err(format!("a site cannot change `{name}`").into());

@@ -26,7 +26,7 @@ mod tests;
 pub use self::{
     cookies::is_reserved_cookie,
     headers::{HeaderChange, HeaderRules},
-    lines::{READ_LIMIT, UNPROTECTED},
+    lines::READ_LIMIT,
     redirects::{RedirectRules, RuleAction, Shadowing},
     request_url::RequestUrl,
 };

@@ -6,12 +6,9 @@ pub const READ_LIMIT: u64 = MAX_FILE_BYTES as u64 + 2;
 /// Without comments and empty lines.
 const MAX_LINES: usize = 20_000;
 const MAX_LINE_BYTES: usize = 8 << 10;
-/// For each file, and separately for rules that restrict access.
+/// For each file.
 const MAX_WARNINGS: usize = 100;
 const MAX_QUOTED_CHARS: usize = 80;
-
-/// Ends the warning about a rule that was meant to restrict access.
-pub const UNPROTECTED: &str = "THIS RULE PROTECTS NOTHING; to restrict the app, set --access to team or private";
 
 pub(crate) struct RuleFile {
     name: &'static str,
@@ -22,14 +19,8 @@ pub(crate) struct RuleFile {
 pub(crate) enum LineProblem {
     /// The line is not applied, for this reason.
     Skipped(String),
-    /// The line is not applied, although it restricts access with this feature.
-    Unprotected(&'static str),
     /// The line is applied, but this keeps it from having an effect.
     Ineffective(&'static str),
-}
-
-impl LineProblem {
-    pub const BASIC_AUTH: Self = Self::Unprotected("`Basic-Auth`");
 }
 
 impl<T: Into<String>> From<T> for LineProblem {
@@ -54,25 +45,18 @@ impl RuleFile {
     /// Calls `parse_line` for each line that is neither empty nor a comment, and returns the warnings.
     pub fn parse(&self, mut parse_line: impl FnMut(&str) -> Result<(), LineProblem>) -> Vec<String> {
         let name = self.name;
-        let (mut urgent, mut others) = (Vec::new(), Vec::new());
+        let mut warnings = Vec::new();
         let mut lines = self.lines();
         for (number, line) in lines.by_ref().take(MAX_LINES) {
             let Err(problem) = parse_line(line) else { continue };
-            // Credentials may also be on a malformed line, or in the wrong file.
-            let has_password = line.split([' ', '\t', ':', '=']).any(|word| word.eq_ignore_ascii_case("basic-auth"));
-            let problem = if has_password { LineProblem::BASIC_AUTH } else { problem };
             let subject = format!("{name}:{number}: {}", describe(line));
-            match problem {
-                LineProblem::Skipped(cause) => others.push(format!("{subject} is not applied: {cause}")),
-                LineProblem::Ineffective(cause) => others.push(format!("{subject} has no effect: {cause}")),
-                LineProblem::Unprotected(feature) => {
-                    urgent.push(format!("{subject} is not applied: {feature} is not supported, so {UNPROTECTED}"));
-                }
-            }
+            warnings.push(match problem {
+                LineProblem::Skipped(cause) => format!("{subject} is not applied: {cause}"),
+                LineProblem::Ineffective(cause) => format!("{subject} has no effect: {cause}"),
+            });
         }
-        let count = urgent.len() + others.len();
-        let mut warnings: Vec<_> =
-            [urgent, others].into_iter().flat_map(|all| all.into_iter().take(MAX_WARNINGS)).collect();
+        let count = warnings.len();
+        warnings.truncate(MAX_WARNINGS);
         if count > warnings.len() {
             warnings.push(format!("{name}: {} more lines have such problems", count - warnings.len()));
         }

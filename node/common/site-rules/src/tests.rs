@@ -103,9 +103,9 @@ fn any_other_redirect_is_named_with_its_line() {
         ("/a https://x.test/?key=hunter2 200", "proxying"),
         ("/a /b 302 Country=au, nz", "`Country`"),
         ("/a /b language=de", "`Language`"),
-        ("  Basic-Auth: me:hunter2", UNPROTECTED),
+        ("  Basic-Auth: me:hunter2", "is not applied"),
         ("/a https://x.test\\b", "host name in ASCII"),
-        ("/a 200! Country=au Role=admin", UNPROTECTED),
+        ("/a 200! Country=au Role=admin", "`Role`"),
         ("/a /b\u{1b}", "control character"),
         ("/a /missing 200", "no file at its destination"),
         ("/* /.netlify/functions/:splat 200!", "Netlify's functions"),
@@ -138,8 +138,8 @@ fn all_matching_blocks_add_headers() {
 #[test]
 fn any_other_header_is_named_and_passwords_are_not() {
     for (lines, cause) in [
-        ("  Basic-Auth: me:hunter2", UNPROTECTED),
-        ("/* basic-auth: me:hunter2", UNPROTECTED),
+        ("  Basic-Auth: me:hunter2", "`Basic-Auth`"),
+        ("/* basic-auth: me:hunter2", "one path"),
         ("  Set-Cookie: __Host-whisp-session=hunter2; Secure", "own cookies"),
         ("  set-cookie: whisp-canary=1", "own cookies"),
         ("  Content-Length: 1", "`content-length`"),
@@ -176,7 +176,7 @@ fn rules_within_the_limits_apply_and_the_rest_is_named() {
         (format!("/c /{}", "d".repeat(8 << 10)), ":2:", "8 KB"),
         (format!("/c /{}", "d".repeat(2 << 20)), ":2:", "2 MB"),
         (format!("{} /d", "/*".repeat(17)), ":2:", "32 segments"),
-        ("bad\n".repeat(500) + "/c 200! Role=a", ":502:", UNPROTECTED),
+        ("bad\n".repeat(500), ":2:", "is not applied"),
     ] {
         let rules = load(REDIRECTS_FILE, format!("/a /b\n{rest}"));
         assert!(rules.warnings[0].contains(line) && rules.warnings[0].contains(cause), "{}", rules.warnings[0]);

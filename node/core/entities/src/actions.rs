@@ -11,6 +11,7 @@ pub mod build;
 pub mod candidate;
 #[doc(hidden)]
 pub mod large_files;
+mod published;
 mod put;
 
 use std::sync::Arc;

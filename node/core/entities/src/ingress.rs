@@ -105,6 +105,11 @@ pub(crate) fn take_restriction(action: &mut Action, delivery: &Delivery) -> Resu
     })
 }
 
+/// The access to the app `name`. An app that does not exist yet is public.
+pub(crate) fn access(source: &impl Source, name: &FullyQualifiedName) -> Result<AppAccess, EntityError> {
+    Ok(read(source, name)?.1.access)
+}
+
 /// The settings of an action that has just been read.
 pub(crate) fn of_existing(source: &impl Source, name: &FullyQualifiedName) -> Result<Ingress, EntityError> {
     let (revision, ingress) = read(source, name)?;

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 use whisp_plan::uploaded_image::oci_architecture;
 
-use super::DockerBuild;
+use super::{DockerBuild, context};
 use crate::{Error, output};
 
 const VARIABLE: &str = "WHISP_BUILDER";
@@ -65,7 +65,7 @@ impl Builder {
     /// Returns the image's archive in a file without a name. The builder's output goes to stderr.
     pub fn build(&self, build: &DockerBuild, architecture: &str, no_cache: bool) -> Result<File, Error> {
         let program = self.program.display();
-        build.secrets_warning().into_iter().for_each(output::warning);
+        build.check_context_with(if self.tool == Tool::Docker { context::OF_DOCKER } else { context::OF_PODMAN })?;
         output::stderr_line(&output::clean(&format!("Building {build} for linux/{architecture} with {program}.")));
         // A concurrent build of the same file cannot move this tag.
         let tag = format!("{REPOSITORY}:saving-{:016x}", rand::random::<u64>());

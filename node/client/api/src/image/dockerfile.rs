@@ -83,15 +83,6 @@ impl DockerBuild {
     pub fn relative_file(&self) -> String {
         relative(&self.file, &self.folder)
     }
-
-    /// An upload of source leaves `.env` out, but a builder does not.
-    pub(super) fn secrets_warning(&self) -> Option<&'static str> {
-        let mut own_rules = self.file.clone().into_os_string();
-        own_rules.push(".dockerignore");
-        let rules = [own_rules.into(), self.context.join(".dockerignore"), self.context.join(".containerignore")];
-        let is_exposed = self.context.join(".env").is_file() && !rules.iter().any(|file: &PathBuf| file.is_file());
-        is_exposed.then_some("`COPY .` would put `.env` into the image; list it in .dockerignore")
-    }
 }
 
 impl fmt::Display for DockerBuild {

@@ -1,6 +1,7 @@
 //! Deterministic zips: the same names, contents and executable bits give the same bytes on every system.
 
 mod large;
+mod screening;
 #[cfg(test)]
 mod tests;
 mod zipped;
@@ -12,29 +13,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ignore::{
-    Match,
-    gitignore::{Gitignore, GitignoreBuilder},
-};
-use whisp_plan::paths::{self, IGNORES_CASE};
+use whisp_plan::{paths, secret_files::IGNORE_FILE};
 use whisp_public_api::languages;
 use zip::{System, ZipWriter, write::SimpleFileOptions};
 
 pub(crate) use self::large::read_chunks;
+pub use self::screening::{LACKS_VARIABLE_FILES, Reason, Withheld, some};
 use self::zipped::ZippedFile;
 use super::{
     Code, MAX_ARCHIVE_BYTES,
+    filter::{Filter, Verdict},
     git_index::{self, GitMode, GitModes},
     native, script,
 };
 use crate::{Error, platform, text};
 
-/// The file at the top of a folder that lists, in `.gitignore` syntax, what to leave out.
-pub const IGNORE_FILE: &str = ".whispignore";
-/// Left out unless the ignore file takes them back with `!`.
-const IGNORED: [&str; 10] =
-    [IGNORE_FILE, ".git", ".hg", ".svn", ".DS_Store", "Thumbs.db", "__pycache__", ".wskprops", ".env", ".env.*"];
-const MAX_IGNORE_BYTES: u64 = 1 << 20;
 const MAX_LINK_BYTES: u64 = 4096;
 // These two are the limits of a node's unpacker.
 const MAX_ENTRIES: usize = 100_000;
@@ -46,6 +39,8 @@ const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 #[derive(Debug, Clone, Default)]
 pub struct Archive {
     entries: BTreeMap<String, Entry>,
+    /// By the name that each would have had.
+    withheld: BTreeMap<String, Withheld>,
     outside: Vec<PathBuf>,
     restored_links: Vec<String>,
 }
@@ -66,11 +61,18 @@ struct SourceFile {
     is_executable_in_git: bool,
     /// Whether it keeps its bytes even if it is a script.
     is_verbatim: bool,
+    /// Whether the ignore file sends it by name.
+    is_confirmed: bool,
 }
 
 impl Entry {
-    fn file(path: PathBuf, mode: Option<GitMode>) -> Self {
-        Self::File(SourceFile { path, is_executable_in_git: mode == Some(GitMode::Executable), is_verbatim: false })
+    fn file(path: PathBuf, mode: Option<GitMode>, verdict: Verdict) -> Self {
+        Self::File(SourceFile {
+            path,
+            is_executable_in_git: mode == Some(GitMode::Executable),
+            is_verbatim: false,
+            is_confirmed: verdict == Verdict::IncludedByName,
+        })
     }
 
     fn size(&self) -> Result<u64, Error> {
@@ -89,27 +91,16 @@ impl Entry {
     }
 }
 
-/// What [`IGNORE_FILE`] says about an entry.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IgnoreRule {
-    None,
-    ExcludedByDefault,
-    Excluded,
-    /// A line such as `!config/*` includes it along with everything beside it.
-    IncludedWithAll,
-    IncludedByName,
-}
-
-/// Decides whether a folder's entry is added. It gets the entry's name below the folder and its path.
-type Selector<'a> = &'a mut dyn FnMut(&str, &Path, IgnoreRule) -> Result<bool, Error>;
+/// Decides whether a folder's entry is wanted. It gets the entry's name below the folder and its path. A secret is
+/// withheld even so.
+type Selector<'a> = &'a mut dyn FnMut(&str, &Path, Verdict) -> Result<bool, Error>;
 
 /// The state of adding one folder.
 struct Walk<'a> {
     root: PathBuf,
     /// The folder's name in the archive, with a trailing slash unless it is empty.
     prefix: &'a str,
-    ignored: Gitignore,
+    filter: Filter,
     git_modes: GitModes,
     select: Selector<'a>,
     /// The real paths of the directories being read, for detecting cycles.
@@ -120,7 +111,8 @@ impl Archive {
     /// Adds the file or folder at `path` as `name`, replacing earlier entries of the same name. The contents of a folder
     /// go to the top if `name` is empty.
     ///
-    /// In a folder, links to its own files stay links, and links that lead out of it are replaced by their targets.
+    /// A folder passes the filter. In it, links to its own files stay links, and links that lead out of it are replaced
+    /// by their targets.
     ///
     /// # Errors
     /// If something is unreadable or a limit is exceeded.
@@ -131,12 +123,12 @@ impl Archive {
     /// Like [`Self::add`], without the folder's entry `omitted`.
     pub(super) fn add_without(&mut self, path: &Path, name: &str, omitted: Option<&str>) -> Result<(), Error> {
         let is_swift_package = path.join("Package.swift").is_file() && !path.join("exec").exists();
-        self.add_selected(path, name, &mut |name, _, rule| {
-            Ok(match rule {
+        self.add_selected(path, name, &mut |name, _, verdict| {
+            Ok(match verdict {
                 _ if Some(name) == omitted => false,
-                IgnoreRule::None => !(is_swift_package && name == ".build"),
-                IgnoreRule::ExcludedByDefault | IgnoreRule::Excluded => false,
-                IgnoreRule::IncludedWithAll | IgnoreRule::IncludedByName => true,
+                Verdict::Ordinary => !(is_swift_package && name == ".build"),
+                Verdict::Clutter | Verdict::Excluded => false,
+                Verdict::Secret | Verdict::IncludedWithAll | Verdict::IncludedByName => true,
             })
         })
     }
@@ -155,9 +147,11 @@ impl Archive {
     pub(super) fn move_into(&mut self, directory: &str) {
         let entries = std::mem::take(&mut self.entries).into_iter();
         self.entries = entries.map(|(name, entry)| (paths::join(directory, &name), entry)).collect();
+        let withheld = std::mem::take(&mut self.withheld).into_iter();
+        self.withheld = withheld.map(|(name, file)| (paths::join(directory, &name), file)).collect();
     }
 
-    /// Like [`Self::add`], but `select` has the last word on each entry of a folder.
+    /// Like [`Self::add`], but `select` chooses the entries of a folder.
     #[doc(hidden)]
     pub fn add_selected(&mut self, path: &Path, name: &str, select: Selector<'_>) -> Result<(), Error> {
         let root = fs::canonicalize(path).map_err(|error| Error::unreadable(path, &error))?;
@@ -166,17 +160,18 @@ impl Archive {
             return Err(Error::Usage(format!("'{name}' is not a valid path inside an archive")));
         }
         if !root.is_dir() {
-            return self.insert(segments.join("/"), Entry::file(root, None));
+            return self.insert(segments.join("/"), Entry::file(root, None, Verdict::Ordinary));
         }
         let prefix: String = segments.iter().flat_map(|segment| [*segment, "/"]).collect();
-        let (ignored, ancestors) = (ignore_rules(&root)?, Vec::new());
+        let (filter, ancestors) = (Filter::of(&root)?, Vec::new());
         let git_modes = git_index::missing_modes(&root);
-        let mut walk = Walk { ignored, git_modes, select, root: root.clone(), prefix: &prefix, ancestors };
+        let mut walk = Walk { filter, git_modes, select, root: root.clone(), prefix: &prefix, ancestors };
         self.add_directory(&mut walk, &root, "")
     }
 
     /// Keeps the entries for which `keep` is true. It gets the name in the archive and, for a file, its real path.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, Option<&Path>) -> bool) {
+        self.withheld.retain(|name, _| keep(name, None));
         self.entries.retain(|name, entry| match entry {
             Entry::File(file) => keep(name, Some(&file.path)),
             Entry::Directory | Entry::Link(_) | Entry::Text(_) | Entry::Zipped(_) => keep(name, None),
@@ -204,15 +199,16 @@ impl Archive {
     /// If the zip would exceed 36 MB, it only lists the large files, which [`crate::Client::put`] then uploads.
     ///
     /// # Errors
-    /// If there is no file, one is unreadable, or the archive is too large for an action.
-    pub fn finish(self) -> Result<Code, Error> {
+    /// If there is no file, one is unreadable, or the archive is too large for an action, and as [`Self::screen`].
+    pub fn finish(mut self) -> Result<Code, Error> {
+        let warnings = self.screen(&[])?;
         if !self.entries.values().any(|entry| matches!(entry, Entry::File(_) | Entry::Text(_))) {
             return Err(Error::Usage(format!("The folder has no files; check the path and its {IGNORE_FILE}")));
         }
         let zip = self.undivided()?.map_or_else(|| self.divided(), Ok)?;
         let kind = languages::entry_points().find(|(file, _)| self.entries.contains_key(*file)).map(|(_, kind)| kind);
         let outside = self.outside.iter().map(|path| platform::simplified(path).to_owned()).collect();
-        Ok(Code { outside, ..Code::archive(&zip, kind) })
+        Ok(Code { outside, warnings, ..Code::archive(&zip, kind) })
     }
 
     /// The zip of all files, if it fits into one request.
@@ -256,27 +252,32 @@ impl Archive {
         for child in fs::read_dir(directory).map_err(unreadable)? {
             let child = child.map_err(unreadable)?;
             let name = format!("{relative}{}", platform::slashed(Path::new(&child.file_name())));
-            let rule = match walk.ignored.matched(&name, child.path().is_dir()) {
-                Match::None => IgnoreRule::None,
-                Match::Ignore(line) if line.from().is_none() => IgnoreRule::ExcludedByDefault,
-                Match::Ignore(_) => IgnoreRule::Excluded,
-                Match::Whitelist(line) if matches_any_name(line.original()) => IgnoreRule::IncludedWithAll,
-                Match::Whitelist(_) => IgnoreRule::IncludedByName,
-            };
-            if !(walk.select)(&name, &child.path(), rule)? {
+            let verdict = walk.filter.judge(&name, &child.path());
+            if !(walk.select)(&name, &child.path(), verdict)? {
+                continue;
+            }
+            if verdict == Verdict::Secret {
+                let withheld = Withheld { folder: walk.root.clone(), name: name.clone(), reason: Reason::Secret };
+                self.withheld.insert(format!("{}{name}", walk.prefix), withheld);
                 continue;
             }
             // Unpackers read a backslash as a separator.
             if child.file_name().to_str().is_none_or(|name| name.contains('\\')) {
                 return Err(excluding(&name, "has a backslash or invalid UTF-8 in its name"));
             }
-            self.add_child(walk, child.path(), &name)?;
+            self.add_child(walk, child.path(), &name, verdict)?;
         }
         walk.ancestors.pop();
         Ok(())
     }
 
-    fn add_child(&mut self, walk: &mut Walk<'_>, mut path: PathBuf, relative: &str) -> Result<(), Error> {
+    fn add_child(
+        &mut self,
+        walk: &mut Walk<'_>,
+        mut path: PathBuf,
+        relative: &str,
+        verdict: Verdict,
+    ) -> Result<(), Error> {
         let name = format!("{}{relative}", walk.prefix);
         let git_mode = walk.git_modes.get(relative).copied();
         if git_mode == Some(GitMode::Link)
@@ -303,13 +304,14 @@ impl Archive {
             self.insert(name, Entry::Directory)?;
             self.add_directory(walk, &path, &format!("{relative}/"))
         } else if path.is_file() {
-            self.insert(name, Entry::file(path, git_mode))
+            self.insert(name, Entry::file(path, git_mode, verdict))
         } else {
             Err(excluding(relative, "is not a readable file or directory"))
         }
     }
 
     fn insert(&mut self, name: String, entry: Entry) -> Result<(), Error> {
+        self.withheld.remove(&name);
         self.entries.insert(name, entry);
         if self.entries.len() > MAX_ENTRIES {
             return Err(too_large(&format!("{MAX_ENTRIES} files")));
@@ -416,38 +418,6 @@ pub(crate) fn temporary_file() -> Result<File, Error> {
 /// `DEFAULT` compresses with Deflate and dates every entry 1980-01-01. Unpackers ignore the mode of an entry from Windows.
 fn options(mode: u32) -> SimpleFileOptions {
     SimpleFileOptions::DEFAULT.system(System::Unix).unix_permissions(mode)
-}
-
-fn ignore_rules(folder: &Path) -> Result<Gitignore, Error> {
-    let path = platform::simplified(folder).join(IGNORE_FILE);
-    let text = if path.exists() { text::read(&path, MAX_IGNORE_BYTES)? } else { String::new() };
-    let own = text.lines().flat_map(|line| line.split('\r')).zip(1..);
-    let mut builder = GitignoreBuilder::new(".");
-    for (line, number) in IGNORED.into_iter().map(|line| (line, 0)).chain(own) {
-        if cfg!(windows) && has_backslash_separator(line) {
-            return Err(Error::Usage(format!(
-                "{}:{number}: write `/` between folders, as in .gitignore",
-                path.display()
-            )));
-        }
-        // Where case is ignored, `.ENV` works as `.env` and holds the same secrets.
-        builder
-            .case_insensitive(IGNORES_CASE && number == 0)
-            .and_then(|builder| builder.add_line((number > 0).then(|| path.clone()), line))
-            .map_err(|error| Error::Usage(format!("{}:{number}: {error}", path.display())))?;
-    }
-    builder.build().map_err(|error| Error::Usage(format!("{}: {error}", path.display())))
-}
-
-/// A backslash escapes the next character, so `config\keys` would leave out nothing.
-fn has_backslash_separator(line: &str) -> bool {
-    !line.starts_with('#')
-        && line.split('\\').skip(1).any(|rest| !rest.starts_with(['#', '!', ' ', '[', ']', '{', '}']))
-}
-
-fn matches_any_name(pattern: &str) -> bool {
-    let last_segment = pattern.trim_end_matches('/').rsplit('/').next().unwrap_or(pattern);
-    last_segment.trim_matches(['!', '.', '*']).is_empty()
 }
 
 fn excluding(relative: &str, problem: &str) -> Error {

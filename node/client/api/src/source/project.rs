@@ -1,13 +1,13 @@
-//! Packs a function together with what it imports from its project. The rules for secrets are those of an app's upload.
+//! Packs a function together with what it imports from its project.
 
 use std::path::Path;
 
-use ignore::{Match, gitignore::Gitignore};
-use whisp_imports::{FunctionSource, OutsideMember, ProjectUpload, Resolution, Resolver, UploadedFile, enclosing};
+use whisp_imports::{FunctionSource, OutsideMember, ProjectUpload, Resolution, Resolver, UploadedFile};
 
 use super::{
-    Archive, Code, IGNORE_FILE, private,
-    tokens::{self, RegistryFile},
+    Archive, Code, IGNORE_FILE,
+    filter::{self, Verdict},
+    references,
 };
 use crate::{Error, platform};
 
@@ -26,7 +26,7 @@ pub fn resolve(
     let resolution =
         if is_self_contained { Resolution::default() } else { resolver.resolve(source).map_err(Error::Usage)? };
     let packages = source.path.canonicalize().unwrap_or_default().join("node_modules");
-    let brings_packages = packages.exists() && listing(&packages, IGNORE_FILE) != Some(true);
+    let brings_packages = packages.exists() && filter::judge_alone(source.path, &packages)? != Verdict::Excluded;
     let is_installed_alone = resolution.upload.is_none() && source.path.is_dir() && !brings_packages;
     match is_installed_alone.then(|| resolver.member_outside(source.path)).flatten() {
         Some(member) => Err(Error::Usage(format!("{}, and name the entry with `main`", lacks_member(&member)))),
@@ -58,59 +58,26 @@ pub fn own_files(path: &Path, upload: Option<&ProjectUpload>) -> Result<Archive,
 /// Puts the `archive` of the function's folder at its place in `upload`, and adds the project's files.
 ///
 /// # Errors
-/// If a file is unreadable or a limit is exceeded.
+/// If a file is unreadable, a limit is exceeded, or the function needs a file that is withheld.
 pub fn pack(mut archive: Archive, upload: ProjectUpload, warnings: &mut Vec<String>) -> Result<Code, Error> {
     archive.move_into(upload.folder.as_deref().unwrap_or("."));
     for (name, file) in upload.files {
         match file {
             UploadedFile::Text(text) => archive.add_text(&name, text)?,
             UploadedFile::Link(target) => archive.add_link(&name, &target)?,
-            UploadedFile::Copy { path, needed_at } => match (reason_to_withhold(&name, &path), needed_at) {
-                _ if name == upload.entry => archive.add(&path, &name)?,
-                (None, _) => add_without_tokens(&mut archive, &path, &name, warnings)?,
-                (Some(reason), Some(position)) => {
-                    warnings.push(format!("{position}: `{name}` is not uploaded, because {reason}"))
+            UploadedFile::Copy { path, .. } if name == upload.entry => archive.add(&path, &name)?,
+            UploadedFile::Copy { path, needed_at } => {
+                let top = path.ancestors().nth(name.split('/').count()).unwrap_or(&path);
+                if filter::judge_alone(top, &path)? == Verdict::Excluded {
+                    let warning =
+                        |position| format!("{position}: `{name}` is not uploaded, because {IGNORE_FILE} lists it");
+                    warnings.extend(needed_at.map(warning));
+                } else {
+                    let needed_by = needed_at.as_deref().filter(|_| !references::is_optional(&name));
+                    archive.add_from_project(top, &path, &name, needed_by)?;
                 }
-                (Some(_), None) => {}
-            },
+            }
         }
     }
     archive.finish()
-}
-
-fn add_without_tokens(archive: &mut Archive, path: &Path, name: &str, warnings: &mut Vec<String>) -> Result<(), Error> {
-    match RegistryFile::of(name).map(|format| format.read_cleaned(path)).transpose()? {
-        Some((cleaned, true)) => {
-            warnings.push(format!("{} {name}; {}", tokens::LEFT_OUT, tokens::NEXT_STEP));
-            archive.add_text(name, cleaned)
-        }
-        _ => archive.add(path, name),
-    }
-}
-
-fn reason_to_withhold(name: &str, path: &Path) -> Option<String> {
-    match listing(path, IGNORE_FILE) {
-        Some(true) => return Some(format!("{IGNORE_FILE} lists it")),
-        Some(false) => return None,
-        None => {}
-    }
-    // A link may have a harmless name.
-    let target = path.canonicalize().unwrap_or_default();
-    let target_name = platform::slashed(Path::new(target.file_name().unwrap_or_default()));
-    let has_private_part =
-        name.match_indices('/').map(|(end, _)| &name[..end]).any(|dir| private::is_secret(dir, Path::new("")));
-    let is_secret = private::is_secret(name, path)
-        || private::is_secret(&target_name, &target)
-        || has_private_part
-        || private::is_named_like_secret(name) && listing(path, ".gitignore") == Some(true);
-    is_secret.then(|| format!("it looks like a secret; use a secret, or write `!NAME` in {IGNORE_FILE}"))
-}
-
-/// Whether the nearest ignore file named `file` that has a line for `path` excludes it.
-fn listing(path: &Path, file: &str) -> Option<bool> {
-    let mut files = enclosing(path.parent()?).into_iter().map(|dir| dir.join(file)).filter(|file| file.is_file());
-    files.find_map(|file| match Gitignore::new(file).0.matched_path_or_any_parents(path, path.is_dir()) {
-        Match::None => None,
-        matched => Some(matched.is_ignore()),
-    })
 }

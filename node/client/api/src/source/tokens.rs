@@ -18,6 +18,7 @@ crate::patterns! {
     REFERENCE = r"(?:^|:)(?:\$\{[\w.]+(?:\?|:?-)?\}|\$[A-Za-z_]\w*)$";
     DEFAULT_VALUE = r"(\$\{\w+:?-)[^}]+\}";
     URL = r#"(https?://)([^/\s"'<>]+)@"#;
+    LOCAL_HOST = r"^(?:localhost|127\.0\.0\.1|example\.com)(?:[^\w.-]|$)";
     INDEX_URL = r#"(?i)url["']?\s*[:=]\s*(?:\[[^\]]*\]|\S+)"#;
     INI_SETTING = r#"(?imR)^[^=\r\n]*(?:token|_auth|password|\bkey|\botp)["']?(?:[^\S\r\n]*=|[ \t])(.*)(?:\r\n|\r|\n)?"#;
     SETTING = r#"(?isx)
@@ -86,7 +87,8 @@ impl RegistryFile {
 }
 
 pub fn has_url_password(text: &str) -> bool {
-    URL.captures_iter(text).any(|found| found[2].contains(':') && is_literal(&found[2]))
+    let is_placeholder = |found: &Captures<'_>| LOCAL_HOST.is_match(&text[found.get(0).map_or(0, |url| url.end())..]);
+    URL.captures_iter(text).any(|found| found[2].contains(':') && is_literal(&found[2]) && !is_placeholder(&found))
 }
 
 /// An app's own file may have the same name.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::app::{
     ANNOTATION, App, Form, NATIVE_IMAGE,
+    ingress::AppAccess,
     processes::{ANNOTATION as PROCESSES_ANNOTATION, AppProcesses},
 };
 use serde_json::{Map, Value, json};
@@ -73,6 +74,8 @@ pub(crate) struct Bundle {
     pub imported: Vec<PathBuf>,
     /// The names that `.gitignore` left out, as text.
     pub ignored: String,
+    /// The refusal for a public app, if its files ask for a login.
+    pub login: Option<String>,
     pub warnings: Vec<String>,
 }
 
@@ -137,6 +140,7 @@ impl AppSource {
         bundle.code.get_or_insert(code);
         bundle.warnings.extend(imports.warnings);
         bundle.imported = imports.watched;
+        bundle.login = site_rules::login_in_folder(&bundle.app, &self.path, upload.directories())?;
         bundle.files = upload.files.into_keys().collect();
         bundle.ignored = upload::some(upload.ignored);
         bundle.warnings.extend(upload.warnings);
@@ -177,14 +181,14 @@ impl AppSource {
     fn select(&self, plan: &BuildPlan) -> Result<Upload, String> {
         let is_only_served = self.image.is_some() || is_finished_site(plan);
         // A site's build may copy any file into its output.
-        let is_built_site = plan.form() == Some(Form::Static) && !is_only_served;
-        let served = if is_built_site { Some(".") } else { plan.static_files().map(|files| files.dir.as_str()) };
+        let is_built = plan.form() == Some(Form::Static) && !is_only_served;
+        let served = if is_built { Some(".") } else { plan.static_files().map(|files| files.dir.as_str()) };
         let commands = plan.commands().chain(plan.build_command.as_deref()).map(str::to_owned);
         let values: Vec<String> = self.values.iter().cloned().chain(commands).collect();
         let (needed, excluded, used_files) = (&plan.needed, &plan.excluded, &self.used_files);
         upload::select(
             &self.path,
-            &UploadScope { needed, excluded, served, is_only_served, values: &values, used_files },
+            &UploadScope { needed, excluded, served, is_only_served, is_built, values: &values, used_files },
         )
     }
 
@@ -245,7 +249,8 @@ impl AppSource {
         let plan = if self.image.is_some() { self.draft()? } else { whisp_plan::plan_archive(&tree, &self.settings)? };
         let mut bundle = Bundle { code: Some(code.text), ..Bundle::new(self, plan, &tree) };
         bundle.warnings.extend(site_rules::warnings(&tree, &tree, &bundle.plan));
-        bundle.warnings.extend(bundle.plan.static_files().and_then(|site| upload::archive_warning(&tree, &site.dir)));
+        bundle.login = site_rules::login_in_archive(&bundle.app, &tree);
+        bundle.plan.static_files().map_or(Ok(()), |site| upload::check_archive(&tree, &site.dir))?;
         Ok(bundle)
     }
 }
@@ -286,6 +291,7 @@ impl Bundle {
             files: Vec::new(),
             imported: Vec::new(),
             ignored: String::new(),
+            login: None,
             warnings: plan.warnings.clone(),
             plan,
         }
@@ -338,6 +344,11 @@ impl Bundle {
             );
         }
         Ok(())
+    }
+
+    /// Fails if the app asks for a login, and would have none with this `access`.
+    pub fn check_access(&self, access: AppAccess) -> Result<(), String> {
+        self.login.clone().filter(|_| access == AppAccess::Public).map_or(Ok(()), Err)
     }
 
     /// Why the app has this form. It continues "because ...".

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use whisp_client::{
     Connection,
     build::{BuildFlags, PLAN_ANNOTATION},
-    image::FILES_ANNOTATION,
+    image::{DockerBuild, FILES_ANNOTATION, ImageSource},
     output::{self, bold},
     secrets,
 };
@@ -161,6 +161,10 @@ impl Arguments {
         let Draft { bundle, settings, omitted } = self.draft(&host, source, stored.as_ref())?;
         let bundle = bundle.with_variables(&all_variables);
         stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
+        if bundle.login.is_some() {
+            let kept = stored.as_ref().map(|_| ingress::read(&host, &name)).transpose()?.unwrap_or_default();
+            bundle.check_access(kept.settings.with(self.ingress()).access).map_err(failed)?;
+        }
         let wanted = [self.host.as_slice(), &self.domain].concat();
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
         let default = (stored.is_none() && bundle.has_web()).then(|| hosts::default_label(&name));
@@ -259,6 +263,8 @@ impl Arguments {
         } else {
             self.bundle(&source(None)?).map_err(failed)?
         };
+        bundle.check_access(self.access.unwrap_or(AppAccess::Public)).map_err(failed)?;
+        bundle.source.own_image.iter().filter_map(ImageSource::build).try_for_each(DockerBuild::check_context)?;
         let all_variables = variables.resulting(&[], self.secrets.added());
         let bundle = bundle.with_variables(&all_variables);
         self.announce(&bundle, variables)?;

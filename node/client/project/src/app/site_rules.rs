@@ -1,8 +1,13 @@
-//! Names the redirects, rewrites and headers of a project that the nodes will not apply.
+//! Names the redirects, rewrites and headers of a project that the nodes will not apply, and finds a login that
+//! it asks for.
 
+use std::path::Path;
+
+use protocol::app::App;
 use serde_json::Value;
-use whisp_plan::{BuildPlan, FileTree, paths::join};
-use whisp_site_rules::{HEADERS_FILE, READ_LIMIT, REDIRECTS_FILE, SiteRules, UNPROTECTED};
+use whisp_client::source::filter::Filter;
+use whisp_plan::{BuildPlan, FileTree, paths::join, site_login};
+use whisp_site_rules::{HEADERS_FILE, READ_LIMIT, REDIRECTS_FILE, SiteRules};
 
 use super::upload;
 
@@ -38,6 +43,26 @@ pub(super) fn warnings(project: &FileTree, uploaded: &FileTree, plan: &BuildPlan
     warnings
 }
 
+/// Why `app` must not be public, if a file in one of the `directories` of `folder` asks for a login. Such a file counts
+/// even if it is not uploaded, unless the user has excluded it by name.
+pub(super) fn login_in_folder<'a>(
+    app: &App,
+    folder: &Path,
+    directories: impl Iterator<Item = &'a str>,
+) -> Result<Option<String>, String> {
+    let (tree, filter) = (FileTree::folder(folder), Filter::of(folder).map_err(|error| error.to_string())?);
+    let paths: Vec<String> = directories.flat_map(|directory| tree.entries(directory)).collect();
+    let head = |path: &str, limit| tree.head(path, limit).filter(|_| !filter.excludes_by_name(path));
+    Ok(site_login::refusal(app, paths.iter().map(String::as_str), head))
+}
+
+/// The same for the top of a zip file and of its static directory. The node searches the rest.
+pub(super) fn login_in_archive(app: &App, archive: &FileTree) -> Option<String> {
+    let directories = app.files.iter().map(|files| files.dir.as_str()).chain(["."]);
+    let paths: Vec<String> = directories.flat_map(|directory| archive.entries(directory)).collect();
+    site_login::refusal(app, paths.iter().map(String::as_str), |path, limit| archive.head(path, limit))
+}
+
 /// The warning for a cluster that may have nodes of release 0.3, if the uploaded `files` have rules.
 pub(super) fn old_nodes_warning(files: &[String]) -> Option<String> {
     let found = files.iter().find(|path| path.rsplit('/').next().is_some_and(|name| RULE_FILES.contains(&name)))?;
@@ -62,9 +87,6 @@ fn name_foreign_rules(file: &str, document: &Value, warnings: &mut Vec<String>) 
     let source = |rule: &Value| Some(format!("`{}`", FOREIGN_SOURCE_KEYS.iter().find_map(|key| rule[*key].as_str())?));
     for (key, replacement) in FOREIGN_LISTS {
         let Some(rules) = document[key].as_array().filter(|rules| !rules.is_empty()) else { continue };
-        for source in rules.iter().filter(|rule| restricts_access(rule)).filter_map(source) {
-            warnings.push(format!("{file}: the rule for {source} is not applied, so {UNPROTECTED}"));
-        }
         let sources = upload::some(rules.iter().filter_map(source).collect());
         warnings.push(format!(
             "{file}: the {key} for {sources} are not applied; move them to the site's {replacement}, or to a server"
@@ -72,13 +94,6 @@ fn name_foreign_rules(file: &str, document: &Value, warnings: &mut Vec<String>) 
     }
     let settings = FOREIGN_SETTINGS.into_iter().filter(|key| document.get(*key).is_some());
     warnings.extend(settings.map(|key| format!("{file}: `{key}` is not applied")));
-}
-
-fn restricts_access(rule: &Value) -> bool {
-    let has = |table: &str, key: &str| {
-        rule[table].as_object().is_some_and(|it| it.keys().any(|name| name.eq_ignore_ascii_case(key)))
-    };
-    has("conditions", "Role") || has("values", "Basic-Auth") || has("headers", "WWW-Authenticate")
 }
 
 #[cfg(test)]
@@ -93,8 +108,6 @@ mod tests {
             ("_redirects", "/a /b", "_redirects is not applied; move it to `dist`"),
             ("dist/_headers", "/*\n A: 1", "an ignored file or a symbolic link"),
             ("netlify.toml", "[[redirects]]\nfrom = '/a'\nto = '/b'", "the redirects for `/a` are not applied"),
-            ("netlify.toml", "[[redirects]]\nfrom = '/a'\nconditions = { Role = ['x'] }", UNPROTECTED),
-            ("netlify.toml", "[[headers]]\nfor = '/*'\nvalues.Basic-Auth = 'a:b'", UNPROTECTED),
             ("netlify.toml", "[[", "netlify.toml is not read"),
             ("netlify.toml", "[build]\npublish = 'dist'", ""),
             ("vercel.json", r#"{"rewrites": [{"source": "/(.*)"}]}"#, "the rewrites for `/(.*)` are not applied"),

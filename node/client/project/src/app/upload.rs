@@ -1,7 +1,7 @@
 //! Decides which of a folder's files are uploaded: what Git would take, without secrets and caches.
 //!
-//! `walk` judges each entry with `git_rules` and `private`, and `tokens` edits the configuration of registries.
-//! `site` then removes what visitors must not get, which `content` helps to recognize.
+//! `walk` adds `git_rules` to the filter of all uploads. `site` then removes what visitors must not get, which `content`
+//! helps to recognize.
 
 mod content;
 mod git_rules;
@@ -15,32 +15,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub(crate) use whisp_client::source::some;
 use whisp_client::{
     Error,
-    source::{
-        Archive, IGNORE_FILE,
-        private::{self, is_hidden},
-        tokens::{self, RegistryFile},
-    },
-    text,
+    source::{Archive, IGNORE_FILE, Reason, Withheld, filter::Filter},
 };
-use whisp_plan::{
-    FileTree,
-    paths::{file_name, has_extension, join},
-};
+use whisp_plan::{FileTree, paths::join, secret_files::is_hidden};
 
-pub(super) use self::site::archive_warning;
+pub(super) use self::site::check_archive;
 use self::{site::Site, walk::Walk};
 use crate::manifest::FileUse;
 
-/// Begins the warning that names files such as `.env`.
-const LACKS_VARIABLE_FILES: &str = "files with variables stay on this machine, so the app lacks";
-/// A message names this many files, and counts the rest.
-const MAX_NAMED: usize = 5;
 /// As many as an archive can have.
 const MAX_LINKED_FILES: usize = 100_000;
-/// Of a file that is searched for the names of keys.
-const MAX_SOURCE_BYTES: u64 = 4 << 20;
 
 /// What the plan says about the files.
 #[derive(Default)]
@@ -52,6 +39,8 @@ pub(super) struct UploadScope<'a> {
     pub served: Option<&'a str>,
     /// Whether nothing runs or builds, so that only `served` matters.
     pub is_only_served: bool,
+    /// Whether a build writes the site. It may copy any file of `served`, and a node checks what it has written.
+    pub is_built: bool,
     /// Commands and variables, which may name a key file.
     pub values: &'a [String],
     /// What the same deployment reads for other purposes.
@@ -74,17 +63,22 @@ pub(super) struct Upload {
 pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, String> {
     let root = folder.canonicalize().map_err(|error| Error::unreadable(folder, &error).to_string())?;
     let (mut walk, mut archive) = (Walk::new(&root, scope)?, Archive::default());
-    let added =
-        archive.add_selected(&root, "", &mut |name, path, rule| walk.visit(name, path, rule).map_err(Error::Usage));
+    let added = archive
+        .add_selected(&root, "", &mut |name, path, verdict| walk.visit(name, path, verdict).map_err(Error::Usage));
     added.map_err(|error| error.to_string())?;
 
-    let Walk { entries, files, confirmed, ignored, mut secrets, untracked, unusable, .. } = walk;
+    let Walk { entries, files, confirmed, ignored, untracked, unusable, .. } = walk;
     let mut upload = Upload { root, archive, entries, files, warnings: Vec::new(), ignored };
-    let withheld = Site::new(&upload, scope, &confirmed).map(|site| site.withheld()).unwrap_or_default();
-    upload.remove(|name| withheld.contains(name));
-    let used = upload.take_used(&mut secrets, scope);
-    for name in &used {
-        upload.add_file(&upload.root.join(name), name)?;
+    let site = Site::new(&upload, scope, &confirmed);
+    let (sensitive, withheld) = site.map(|site| site.withheld()).unwrap_or_default();
+    upload.remove(|name| sensitive.contains(name) || withheld.contains(name));
+    for name in sensitive {
+        let file = Withheld { folder: upload.root.clone(), name: name.clone(), reason: Reason::NotForVisitors };
+        upload.archive.withhold(&name, file);
+    }
+    upload.warnings = upload.archive.screen(scope.values).map_err(|error| error.to_string())?;
+    if scope.served.is_some() {
+        upload.add_confirmations()?;
     }
     // Visitors get a file as it is.
     upload.archive.keep_verbatim(|name| scope.is_only_for_visitors(name));
@@ -93,23 +87,11 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
         "Git checked out links as text, so the app gets them but its detection cannot follow",
         "if it must, clone with `git clone -c core.symlinks=true`",
     );
-    let (variables, keys) = secrets.into_iter().partition(|name| private::has_variables(name));
     let include = format!("write `!NAME` in {IGNORE_FILE}");
-    upload.warn(variables, LACKS_VARIABLE_FILES, "set variables with --env or --env-file");
-    upload.warn(
-        keys,
-        "keys and credentials stay on this machine, so the app lacks",
-        &format!("use a secret, or {include}"),
-    );
     upload.warn(
         withheld.into_iter().collect(),
-        "deployment settings, keys and the source of functions and other apps are not published, so the site lacks",
+        "deployment settings and the source of functions and other apps are not published, so the site lacks",
         &format!("list them in {IGNORE_FILE} to confirm it, or write `!NAME` there to upload one"),
-    );
-    upload.warn(
-        used,
-        "these files look private, but are uploaded because the app names them:",
-        &format!("use a secret, or {include} to confirm it"),
     );
     upload.warn(
         untracked,
@@ -121,7 +103,6 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
         "the host cannot use, and does not get,",
         &format!("list them in {IGNORE_FILE} to confirm it"),
     );
-    upload.remove_tokens()?;
     upload.check_needed(scope.needed)?;
     Ok(upload)
 }
@@ -204,40 +185,18 @@ impl Upload {
         sizes
     }
 
-    /// Removes those of the `secrets` that the app evidently reads, such as its signing key, and returns them.
-    fn take_used(&self, secrets: &mut Vec<String>, scope: &UploadScope<'_>) -> Vec<String> {
-        let may_be_used = |name: &str| {
-            let path = self.root.join(name);
-            !is_hidden(name) && !scope.serves(name) && path.is_file() && !walk::leads_out(&path, &self.root)
-        };
-        let mut used = Vec::new();
-        if !secrets.iter().any(|name| may_be_used(name)) {
-            return used;
+    /// Tells the node, which checks a site again, which files the user publishes on purpose.
+    fn add_confirmations(&mut self) -> Result<(), String> {
+        let lines = Filter::of(&self.root).map_err(|error| error.to_string())?.confirmations().join("\n");
+        if lines.is_empty() {
+            return Ok(());
         }
-        let is_source = |name: &&String| !is_hidden(name) && !has_extension(name, &["md", "rst", "txt", "html"]);
-        let read = |name: &String| text::read(&self.root.join(name), MAX_SOURCE_BYTES).ok();
-        for text in scope.values.iter().cloned().chain(self.files.keys().filter(is_source).filter_map(read)) {
-            used.extend(secrets.extract_if(.., |name| mentions(&text, file_name(name)) && may_be_used(name)));
-        }
-        used
+        self.archive.add_text(IGNORE_FILE, lines).map_err(|error| error.to_string())
     }
 
-    fn remove_tokens(&mut self) -> Result<(), String> {
-        let files: Vec<_> =
-            self.files.keys().filter_map(|name| Some((name.clone(), RegistryFile::of(name)?))).collect();
-        let (mut edited, mut with_passwords) = (Vec::new(), Vec::new());
-        for (name, format) in files {
-            let (cleaned, had_tokens) =
-                format.read_cleaned(&self.root.join(&name)).map_err(|error| error.to_string())?;
-            with_passwords.extend(tokens::has_url_password(&cleaned).then(|| name.clone()));
-            if had_tokens {
-                self.add_text(&name, cleaned)?;
-                edited.push(name);
-            }
-        }
-        self.warn(edited, tokens::LEFT_OUT, tokens::NEXT_STEP);
-        self.warn(with_passwords, "a URL with a password is uploaded in", tokens::NEXT_STEP);
-        Ok(())
+    /// The directories in the archive, with `.` for its top.
+    pub fn directories(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().filter(|name| !self.files.contains_key(*name)).map(String::as_str)
     }
 
     pub fn check_needed(&self, needed: &[String]) -> Result<(), String> {
@@ -266,7 +225,7 @@ impl Upload {
 /// Whether `warning` says that `file` is the only file with variables that an upload leaves out.
 #[cfg(target_os = "linux")]
 pub(crate) fn lacks_only_variable_file(warning: &str, file: &str) -> bool {
-    warning.contains(&format!("{LACKS_VARIABLE_FILES} {file};"))
+    warning.contains(&format!("{} {file};", whisp_client::source::LACKS_VARIABLE_FILES))
 }
 
 impl UploadScope<'_> {
@@ -278,21 +237,6 @@ impl UploadScope<'_> {
     fn is_only_for_visitors(&self, name: &str) -> bool {
         self.is_only_served || self.served != Some(".") && self.serves(name)
     }
-}
-
-/// Whether `text` has `file` as the end of a path or as a whole word.
-fn mentions(text: &str, file: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || "._-(".contains(c);
-    text.match_indices(file)
-        .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + file.len()..].starts_with(is_part))
-}
-
-/// The first of `names` in order, for a message.
-pub(crate) fn some(mut names: Vec<String>) -> String {
-    names.sort();
-    let more = names.len().saturating_sub(MAX_NAMED);
-    names.truncate(MAX_NAMED);
-    names.join(", ") + &if more == 0 { String::new() } else { format!(" and {more} more") }
 }
 
 fn is_within(name: &str, directory: &str) -> bool {

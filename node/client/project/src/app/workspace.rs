@@ -67,7 +67,9 @@ impl AppImports {
         settings: &PlanSettings,
     ) -> Result<Option<PackedApp>, String> {
         let Some(upload) = self.upload.take() else { return Ok(None) };
-        let code = project::pack(own.archive(), upload, &mut self.warnings).map_err(|error| error.to_string())?.text;
+        let code = project::pack(own.archive(), upload, &mut self.warnings).map_err(|error| error.to_string())?;
+        self.warnings.extend(code.warnings);
+        let code = code.text;
         let tree =
             build::zip_tree(&code).ok_or("the app and its imports exceed one upload; deploy the top of the project")?;
         if FunctionLayout::read(&tree)?.and_then(|layout| layout.installation).is_some_and(|dir| dir != ".") {

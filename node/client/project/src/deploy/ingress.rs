@@ -34,6 +34,8 @@ impl Planner<'_> {
             Err(error) => return Err(error),
         };
         let wanted = stored.with(app.ingress);
+        let refusal = app.bundle.as_ref().and_then(|bundle| bundle.check_access(wanted.access).err());
+        self.problems.extend(refusal.map(|cause| entity.at.problem(cause)));
         if app.ingress.access.is_none() && stored.access != AppAccess::Public {
             let access = stored.access;
             self.warnings.push(format!("app {name} keeps its {access} access; add `access: {access}` to the manifest"));

@@ -11,7 +11,7 @@ use whisp_client::{
 use whisp_imports::{FunctionSource, Resolution};
 use whisp_public_api::languages;
 
-use super::{FileUse, Purpose, Reader, fields::Fields};
+use super::{FileUse, Purpose, Reader, fields::Fields, with_keys};
 use crate::{
     project::Action,
     yaml::{Entry, Node},
@@ -132,6 +132,7 @@ impl Reader<'_> {
             self.warn(&node.at, format!("a link leads out of the folder, so `{}` is uploaded too", target.display()));
             self.reading.paths.push(target.clone());
         }
+        code.warnings.iter().for_each(|warning| self.warn(&node.at, with_keys(warning)));
         if let Some(warning) = source::native::foreign_module_warning(&code) {
             self.warn(&node.at, warning);
         }

@@ -27,8 +27,10 @@ impl Reader<'_> {
         }
         archive.retain(|name, _| !Path::new(name).ancestors().any(|ancestor| excluded.contains(&comparable(ancestor))));
         for item in Self::items(fields.get("include")) {
+            let source = Self::items(Some(item)).first().and_then(Node::text);
+            let needed_by = source.filter(|source| !source.contains(WILDCARDS)).map(|_| "`include`");
             for (path, name) in self.inclusions(item) {
-                if let Err(error) = archive.add(&path, &name) {
+                if let Err(error) = archive.add_from_project(self.context.root, &path, &name, needed_by) {
                     self.error(&item.at, error.to_string());
                 }
             }

@@ -25,8 +25,7 @@ fn an_annotation_without_effect_gets_advice_without_its_value() {
         ("provide-state", Binding, "without quotes"),
         ("conductor", Sequence, "no effect on a sequence"),
         ("fork", App, "no effect on an app"),
-        ("require-wisk-auth", Function, "use `require-whisk-auth`"),
-        ("require-whisk-auth=hush", Function, "use `require-whisk-auth`"),
+        ("require-wisk-auth", Function, "did you mean `require-whisk-auth`?"),
     ] {
         let text = warning_for(key, json!("hush"), entity).expect(key);
         assert!(text.contains(advice) && !text.contains("hush"), "{text}");
@@ -74,6 +73,39 @@ fn a_missing_prerequisite_warns_only_if_all_annotations_are_known() {
     assert_eq!(warn(&annotations, false), None);
     annotations.set(WEB_EXPORT.name, true);
     assert_eq!(warn(&annotations, true), None);
+}
+
+#[test]
+fn protection_that_whisp_does_not_give_is_refused() {
+    let web = |key: &str, value: Value| json!({ "web-export": true, key: value });
+    for (entity, given, expected) in [
+        (Function, web("web-secure", json!("hush")), "anyone could call"),
+        (Sequence, web("require-adobe-auth", json!(true)), "anyone could call"),
+        (Function, web("requre_whisk_auth", json!("hush")), "anyone could call"),
+        (Function, web("require-whisk-auth=hush", json!(true)), "anyone could call"),
+        (Function, web("require-whisk-auth", json!("")), "protects nothing"),
+        (Function, web("require-whisk-auth", json!("true")), "protects nothing"),
+        (Function, web("require-whisk-auth", json!("${TOKEN}")), "protects nothing"),
+        (Function, json!({ "disable-download": true }), "would get its code"),
+        (Package, json!({ "require-whisk-auth": "hush" }), "on each web action"),
+        (Binding, json!({ "require-gw-auth": true }), "on each web action"),
+        (App, json!({ "webSecure": true }), "team or private"),
+        (Function, web("require-whisk-auth", json!("$hush")), ""),
+        (Function, web("require-adobe-auth", json!(false)), ""),
+        (Function, web("required-author", json!("Ada")), ""),
+        (Function, json!({ "require-adobe-auth": true }), ""),
+        (Function, json!({ "web-export": true, "web-secure": true, "require-whisk-auth": true }), ""),
+        (Package, json!({ "require-whisk-auth": false }), ""),
+    ] {
+        let mut annotations = Parameters::default();
+        for (key, value) in given.as_object().unwrap() {
+            annotations.set(key.clone(), value.clone());
+        }
+        let text =
+            check(&Subject { is_complete: true, ..Subject::new(entity, &annotations) }).err().unwrap_or_default();
+        assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{given}: {text}");
+        assert!(!text.contains("hush"), "{text}");
+    }
 }
 
 #[test]

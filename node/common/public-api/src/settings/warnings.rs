@@ -7,8 +7,8 @@ use protocol::{
 
 use super::{
     ALL,
-    Annotated::{self, App, Binding, Function, Package, Sequence},
-    Flaw, REQUIRE_WHISK_AUTH, Setting, Subject, refusals,
+    Annotated::{self, App},
+    Flaw, Setting, Subject, refusals,
 };
 
 /// Why the annotation `key` of `subject` does not do what its author probably expects. One of the [`refusals`] gets no
@@ -17,9 +17,6 @@ pub fn warning(key: &str, subject: &Subject<'_>) -> Option<String> {
     let (value, written) = (subject.annotations.get(key)?, shown(key));
     if refusals(subject).any(|(refused, _)| refused == key) {
         return None;
-    }
-    if let Some(consequence) = missing_protection(key, value, subject.entity) {
-        return Some(format!("Whisp does not enforce the annotation `{written}`, {consequence}"));
     }
     let setting = intended(key, subject.entity)?;
     let name = setting.name;
@@ -64,27 +61,4 @@ fn home(setting: &Setting) -> String {
 
 fn with_article(entity: Annotated) -> String {
     format!("{} {}", if entity == App { "an" } else { "a" }, entity.noun())
-}
-
-/// The consequence of an annotation that asks for protection which Whisp does not give.
-fn missing_protection(key: &str, value: &RawJson, entity: Annotated) -> Option<&'static str> {
-    let name = letters(key);
-    let asks_for_authentication = name.starts_with("require") && name.contains("auth")
-        || name == "websecure"
-        || resembles(key, REQUIRE_WHISK_AUTH.name);
-    Some(match entity {
-        _ if value.as_str() == "false" => return None,
-        Function | Sequence if key == REQUIRE_WHISK_AUTH.name => return None,
-        Function | Sequence if asks_for_authentication => {
-            "so it keeps nobody from calling a web action; use `require-whisk-auth`, or check callers in the code"
-        }
-        App if asks_for_authentication => "so it keeps nobody from calling the app; check callers in the code",
-        Package | Binding if asks_for_authentication => {
-            "as it is on a package; set `require-whisk-auth` on each action"
-        }
-        Function | Sequence | Package | Binding if name == "disabledownload" => {
-            "so whoever may read an action gets its code; keep secrets out of the code"
-        }
-        _ => return None,
-    })
 }

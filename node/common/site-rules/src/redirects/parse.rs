@@ -58,10 +58,7 @@ fn is_pair(word: &str) -> bool {
 fn check_conditions(words: &[&str]) -> Result<(), LineProblem> {
     let names = || words.iter().filter_map(|word| word.split('=').next());
     let has = |condition: &str| names().any(|name| name.eq_ignore_ascii_case(condition));
-    if has("Role") {
-        return Err(LineProblem::Unprotected("the condition `Role`"));
-    }
-    match ["Country", "Language", "Cookie", "Sign"].into_iter().find(|condition| has(condition)) {
+    match ["Role", "Country", "Language", "Cookie", "Sign"].into_iter().find(|condition| has(condition)) {
         Some(condition) => Err(format!("the condition `{condition}` is not supported").into()),
         None => Ok(()),
     }

@@ -36,7 +36,7 @@ pub fn as_text(action: &Action) -> Option<Action> {
 }
 
 /// The part of `action`'s stored `code` that the user sent.
-fn source_of(action: &Action, code: &Bytes) -> Bytes {
+pub(super) fn source_of(action: &Action, code: &Bytes) -> Bytes {
     // Before feature level 3, a user could have written the annotation.
     let source = BuildRecord::of(action).and_then(|built| source_in(code, built.source_size));
     code.slice_ref(source.unwrap_or(code))

@@ -23,6 +23,7 @@ use whisp_base::clock;
 use whisp_cluster::{audit::Actor, blobs::files};
 use whisp_public_api::settings::{self, Annotated, Subject, min_warm, tags};
 
+use super::published;
 use crate::{
     Entities, EntityError, ingress, requirements,
     rollouts::{self, Delivery, Operation, Provenance},
@@ -183,6 +184,10 @@ impl Entities {
         plan_files(self, &mut action, files, stored.filter(|_| sent.is_none()))?;
         self.plan_app(&mut action, stored, &given_limits, limits)?;
         let restriction = ingress::take_restriction(&mut action, delivery)?;
+        published::check_annotations(&action)?;
+        if let Some((_, Some(code))) = sent.as_ref().filter(|_| rollouts::is_app(&action)) {
+            published::check_files(&action, code, ingress::access(&self.0.meta, &name)?.max(restriction))?;
+        }
         if !matches!(action.exec, Exec::Sequence { .. }) {
             action.parameters = self.0.keyring.try_lock(action.parameters)?;
         }

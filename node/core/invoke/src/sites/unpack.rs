@@ -5,10 +5,7 @@ use std::{
     io::{self, Read},
 };
 
-use flate2::{
-    Compression, CrcReader,
-    bufread::{DeflateDecoder, GzEncoder},
-};
+use flate2::{Compression, CrcReader, bufread::GzEncoder};
 use protocol::ByteSize;
 use sha2::{Digest, Sha256};
 use whisp_containers::runtime::archive::listing::{self, ListedFile};
@@ -68,11 +65,7 @@ pub fn unpack(archive: &[u8], dir: &str, storage: &Storage) -> Result<Site, File
 /// The rules of the site that has the files `listed`. Of a corrupt archive, [`unpack`] reports the cause.
 pub fn read_rules(listed: &[ListedFile<'_>]) -> SiteRules {
     let files = by_path(listed);
-    let read = |name: &str| {
-        let mut bytes = Vec::new();
-        decoder(files.get(name)?).take(READ_LIMIT).read_to_end(&mut bytes).ok()?;
-        Some(bytes)
-    };
+    let read = |name: &str| files.get(name)?.head(READ_LIMIT);
     SiteRules::load(read, |path| files.contains_key(path) && !is_hidden(path))
 }
 
@@ -80,7 +73,7 @@ pub fn read_rules(listed: &[ListedFile<'_>]) -> SiteRules {
 fn check_rule_files(listed: &[ListedFile<'_>]) -> Result<(), FilesError> {
     let last_named = |name: &str| listed.iter().rfind(|file| file.path == name);
     for file in [REDIRECTS_FILE, HEADERS_FILE].into_iter().filter_map(last_named) {
-        io::copy(&mut decoder(file).take(READ_LIMIT), &mut io::sink()).map_err(|error| corrupt(file, error))?;
+        io::copy(&mut file.reader().take(READ_LIMIT), &mut io::sink()).map_err(|error| corrupt(file, error))?;
     }
     Ok(())
 }
@@ -88,10 +81,6 @@ fn check_rule_files(listed: &[ListedFile<'_>]) -> Result<(), FilesError> {
 /// The last of several entries with one name wins, as in a container.
 fn by_path<'a>(listed: &'a [ListedFile<'a>]) -> HashMap<&'a str, &'a ListedFile<'a>> {
     listed.iter().map(|file| (file.path.as_str(), file)).collect()
-}
-
-fn decoder<'a>(file: &ListedFile<'a>) -> Box<dyn Read + 'a> {
-    if file.is_deflated { Box::new(DeflateDecoder::new(file.data)) } else { Box::new(file.data) }
 }
 
 fn is_hidden(path: &str) -> bool {
@@ -128,7 +117,7 @@ struct Packer<'a> {
 impl Packer<'_> {
     fn add_identity(&mut self, file: &ListedFile<'_>) -> Result<Representation, FilesError> {
         // One byte more than claimed exposes a bomb.
-        let mut checked = CrcReader::new(decoder(file).take(file.size + 1));
+        let mut checked = CrcReader::new(file.reader().take(file.size + 1));
         let added = self.add(&mut checked, file.size + 1, file)?;
         if added.content.size() != file.size || checked.crc().sum() != file.crc32 {
             return Err(corrupt(file, "its size or checksum is wrong"));

@@ -1,8 +1,9 @@
 //! Lists one directory of a zip that is in memory, without unpacking anything. Names are read as [`super::unpack`]
 //! reads them.
 
-use std::io::Cursor;
+use std::io::{Cursor, Read};
 
+use flate2::bufread::DeflateDecoder;
 use memchr::memmem;
 use zip::{CompressionMethod, ZipArchive};
 
@@ -24,6 +25,20 @@ pub struct ListedFile<'a> {
     /// The content, or a raw Deflate stream of it.
     pub data: &'a [u8],
     pub is_deflated: bool,
+}
+
+impl<'a> ListedFile<'a> {
+    /// The content. The caller limits how much of it is read.
+    pub fn reader(&self) -> Box<dyn Read + 'a> {
+        if self.is_deflated { Box::new(DeflateDecoder::new(self.data)) } else { Box::new(self.data) }
+    }
+
+    /// The first `limit` bytes of the content, unless they are corrupt.
+    pub fn head(&self, limit: u64) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.reader().take(limit).read_to_end(&mut bytes).ok()?;
+        Some(bytes)
+    }
 }
 
 /// The regular files below `directory`, in the order of the archive. Their data does not overlap by more than the size

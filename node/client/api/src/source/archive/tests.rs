@@ -62,6 +62,69 @@ fn the_ignore_file_extends_and_overrides_the_defaults() {
     assert!(load(folder.path()).unwrap_err().to_string().contains("has no files"));
 }
 
+const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n";
+
+fn file_names(code: &Code) -> String {
+    let entries = listing(code);
+    let names = entries.iter().filter_map(|entry| entry.split(' ').next()).filter(|name| !name.ends_with('/'));
+    names.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn secrets_are_withheld_and_named_but_installed_packages_stay_whole() {
+    let secrets = [".ssh/config", "a/deploy.pem", "prod.env", "token.json", "vendor/acme.pem", "node_modules/a/.env"];
+    let mut files = secrets.map(|name| (name, KEY)).to_vec();
+    files.extend([
+        (".gitignore", "token.json"),
+        (".npmrc", "a=1\n//r.test/:_authToken=hunter2\n"),
+        ("ca.pem", "-----BEGIN CERTIFICATE-----"),
+        ("node_modules/a/key.pem", KEY),
+        ("tls-1.dist-info/RECORD", "tls/key.pem,sha256=a,1"),
+        ("tls/key.pem", KEY),
+    ]);
+    let code = load(folder(&files).path()).unwrap();
+    assert_eq!(file_names(&code), ".gitignore .npmrc ca.pem node_modules/a/key.pem tls-1.dist-info/RECORD tls/key.pem");
+    assert!(!listing(&code).concat().contains("hunter2"));
+    let named = ["lacks prod.env;", "lacks .ssh, a/deploy.pem, token.json, vendor/acme.pem;", "left out of .npmrc;"];
+    assert_eq!(code.warnings.len(), named.len(), "{:?}", code.warnings);
+    assert!(code.warnings.iter().zip(named).all(|(warning, names)| warning.contains(names)), "{:?}", code.warnings);
+}
+
+#[test]
+fn only_its_name_sends_a_secret() {
+    for (own, above, sent) in [
+        ("!*\n.whispignore\n!a/*", "!key.pem", ""),
+        ("!key.pem", "", "a/key.pem "),
+        ("", "!job/a/key.pem", "a/key.pem "),
+        ("!.aws/config", "", ".aws/config "),
+        ("!.aws", "", ".aws/config .aws/credentials "),
+    ] {
+        let mut files = ["job/a/key.pem", "job/.aws/config", "job/.aws/credentials"].map(|name| (name, KEY)).to_vec();
+        files.extend([("job/index.js", ""), ("job/.whispignore", own), (IGNORE_FILE, above)]);
+        assert_eq!(file_names(&load(&folder(&files).path().join("job")).unwrap()), format!("{sent}index.js"), "{own}");
+    }
+}
+
+#[test]
+fn a_link_does_not_disguise_a_secret() {
+    let top = folder(&[("job/node_modules/a.js", ""), (".kube/config", ""), ("lib/a.js", ""), ("lib/key.pem", KEY)]);
+    let job = top.path().join("job");
+    for (target, name) in [("../.kube/config", "settings"), ("../.kube", "k"), ("../../lib", "node_modules/lib")] {
+        symlink(target, job.join(name)).unwrap();
+    }
+    let code = load(&job).unwrap();
+    assert_eq!(file_names(&code), "node_modules/a.js node_modules/lib/a.js");
+    assert!(code.warnings[0].contains("lacks k, node_modules/lib/key.pem, settings;"), "{:?}", code.warnings);
+}
+
+#[test]
+fn a_password_in_a_list_of_dependencies_is_sent_only_by_name() {
+    let list = ("requirements.txt", "a @ https://me:hunter2@r.test/a.zip");
+    let error = load(folder(&[list]).path()).unwrap_err().to_string();
+    assert!(error.contains("`!requirements.txt`") && !error.contains("hunter2"), "{error}");
+    assert_eq!(file_names(&load(folder(&[list, (IGNORE_FILE, "!requirements.txt")]).path()).unwrap()), list.0);
+}
+
 #[test]
 fn links_inside_stay_links_and_links_outside_are_copied() {
     let top = folder(&[("action/bin/tool", "t"), ("shared/util.js", "u")]);
@@ -137,9 +200,9 @@ fn gits_index_restores_what_a_checkout_on_windows_lacks() {
     fs::remove_file(&link).unwrap();
     let on_windows = |link_text: &str| {
         fs::write(&link, link_text).unwrap();
-        let select: Selector<'_> = &mut |_, _, rule| Ok(rule == IgnoreRule::None);
-        let (ignored, git_modes) = (ignore_rules(&root).unwrap(), git_index::modes(&root));
-        let mut walk = Walk { root: root.clone(), prefix: "", ignored, git_modes, select, ancestors: Vec::new() };
+        let select: Selector<'_> = &mut |_, _, verdict| Ok(verdict == Verdict::Ordinary);
+        let (filter, git_modes) = (Filter::of(&root).unwrap(), git_index::modes(&root));
+        let mut walk = Walk { root: root.clone(), prefix: "", filter, git_modes, select, ancestors: Vec::new() };
         let mut archive = Archive::default();
         archive.add_directory(&mut walk, &root, "").map(|()| listing(&archive.finish().unwrap()))
     };

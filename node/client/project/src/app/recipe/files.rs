@@ -1,25 +1,17 @@
 //! The uploaded files that the image leaves out, and whose presence may change what the app does.
 
-use glob::{MatchOptions, Pattern};
 use whisp_plan::{
     paths::{file_name, has_extension, join},
-    recipe::invocation,
+    recipe::{DockerIgnore, invocation},
 };
 
 use super::{Comparison, is_among};
 
-const MAX_RULES: usize = 1000;
 const CODE: [&str; 5] = ["py", "js", "mjs", "cjs", "ts"];
 const CONFIGURATION: [&str; 8] = ["json", "yml", "yaml", "toml", "ini", "cfg", "conf", "properties"];
 /// Words in the paths of what no running app loads.
 const TOOLING: &str = "test* spec e2e fixtures doc docs example* sample* script scripts docker* compose requirements \
                        webpack vite tsconfig helm charts k8s deploy*";
-
-/// A line of a `.dockerignore`. Unlike Git's, it is anchored, and may bring back a file of an excluded directory.
-struct Rule {
-    pattern: Pattern,
-    is_exception: bool,
-}
 
 pub(super) fn notes(comparison: &Comparison<'_>) -> Vec<String> {
     let Comparison { tree, recipe, file, .. } = comparison;
@@ -29,19 +21,16 @@ pub(super) fn notes(comparison: &Comparison<'_>) -> Vec<String> {
         ".containerignore".to_owned(),
     ];
     let (list, text) = names.into_iter().find_map(|name| tree.read(&name).map(|text| (name, text))).unwrap_or_default();
-    let rules: Vec<Rule> =
-        text.lines().filter_map(|line| Rule::of(&recipe.location.context, line)).take(MAX_RULES).collect();
+    let rules = DockerIgnore::new(&recipe.location.context, &text);
     let commands = recipe.steps.iter().flat_map(|step| &step.commands).map(|command| invocation(command));
     let removals = commands.filter(|words| words.first().is_some_and(|program| program == "rm"));
     let removed: Vec<String> = removals.flatten().filter_map(|path| recipe.project_file(tree, &path)).collect();
 
     let note = |path: &String| {
-        let is_named = rules.iter().any(|rule| rule.pattern.as_str() == path);
-        if !matters(path, is_named) || comparison.planned.mention(&format!("rm {path}")) {
+        if !matters(path, rules.names(path)) || comparison.planned.mention(&format!("rm {path}")) {
             return None;
         }
-        let is_ignored = rules.iter().rfind(|rule| rule.matches(path)).is_some_and(|rule| !rule.is_exception);
-        let origin = if is_ignored { list.as_str() } else { removed.contains(path).then_some(*file)? };
+        let origin = if rules.excludes(path) { list.as_str() } else { removed.contains(path).then_some(*file)? };
         Some(format!("{origin} keeps {path} out of the image, but this app gets it; list it in .whispignore"))
     };
     comparison.uploaded.iter().filter_map(note).collect()
@@ -59,20 +48,4 @@ fn matters(path: &str, is_named: bool) -> bool {
     let is_settings = is_among(file_name(path), "config.* settings.*") || is_code && path.contains('/');
     (is_code || is_configuration) && (is_local || is_named && is_settings)
         || has_extension(path, &["db", "sqlite", "sqlite3"])
-}
-
-impl Rule {
-    fn of(context: &str, line: &str) -> Option<Self> {
-        let line = Some(line.trim()).filter(|line| !line.is_empty() && !line.starts_with('#'))?;
-        let text = join(context, line.trim_start_matches('!').trim()).replace("[^", "[!");
-        // Docker also takes `**` within a segment.
-        let pattern = Pattern::new(&text).or_else(|_| Pattern::new(&text.replace("**", "**/*"))).ok()?;
-        Some(Self { pattern, is_exception: line.starts_with('!') })
-    }
-
-    fn matches(&self, path: &str) -> bool {
-        let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
-        let directories = path.match_indices('/').map(|(end, _)| &path[..end]);
-        directories.chain([path]).any(|path| self.pattern.matches_with(path, options))
-    }
 }

@@ -3,9 +3,8 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
-use whisp_plan::paths::has_extension;
+use whisp_plan::{paths::has_extension, secret_files};
 
-use super::private;
 use crate::{manifest, yaml};
 
 /// A larger file is not examined.
@@ -47,7 +46,7 @@ pub(super) fn examine(name: &str, read: impl FnOnce() -> Option<String>) -> Opti
         }
     }
     let has_key = PRIVATE_KEY.is_match(&text) || WHISP_KEY.is_match(&text);
-    (has_key || has_secret_variables(&text) && !private::is_example(name)).then_some(PrivateContent::Credentials)
+    (has_key || has_secret_variables(&text) && !secret_files::is_example(name)).then_some(PrivateContent::Credentials)
 }
 
 /// Whether `text` is like a `.env` or `.wskprops` with a credential.

@@ -1,4 +1,4 @@
-//! Finds the files that a site must not publish: deployment settings, keys, and the source of functions and other apps.
+//! Finds the files that a site must not publish: deployment settings, keys, dumps, and the source of functions and other apps.
 
 #[cfg(test)]
 mod tests;
@@ -8,16 +8,21 @@ use std::{
     path::PathBuf,
 };
 
-use whisp_client::{Properties, text};
+use whisp_client::{
+    Properties,
+    source::{IGNORE_FILE, filter},
+    text,
+};
 use whisp_plan::{
     FileTree,
     paths::{file_name, has_extension},
+    secret_files::{self, Head, PublishedNames},
 };
 
 use super::{
-    MAX_SOURCE_BYTES, Upload, UploadScope,
+    Upload, UploadScope,
     content::{self, PrivateContent},
-    is_within, mentions, some,
+    is_within, some,
 };
 use crate::{
     files::{MANIFESTS, read_yaml},
@@ -29,6 +34,8 @@ const CODE_EXTENSIONS: &[&str] = &[
     "js", "mjs", "cjs", "ts", "mts", "py", "rb", "php", "go", "java", "swift", "rs", "sh", "sql", "json", "yaml",
     "yml", "toml", "ini",
 ];
+/// Of a page that is searched for the names of shared files.
+const MAX_SOURCE_BYTES: u64 = 4 << 20;
 const MAX_ARCHIVE_DEPTH: usize = 100;
 
 pub(super) struct Site<'a> {
@@ -56,23 +63,27 @@ impl<'a> Site<'a> {
         Some(Self { upload, scope, confirmed, directory })
     }
 
-    /// The names of the files to leave out.
-    pub fn withheld(&self) -> BTreeSet<String> {
-        let mut withheld = BTreeSet::new();
+    /// The names of the files to leave out: those with credentials or data, and those that belong to the deployment.
+    pub fn withheld(&self) -> (BTreeSet<String>, BTreeSet<String>) {
+        let (mut sensitive, mut withheld) = (BTreeSet::new(), BTreeSet::new());
         let mut used = self.used_from_outside();
         for name in self.candidates() {
             let path = self.upload.root.join(name);
             let is_small = self.upload.files[name] <= content::MAX_BYTES;
             let read = || is_small.then(|| text::read(&path, content::MAX_BYTES).ok()).flatten();
-            let Some(found) = content::examine(name, read) else { continue };
-            if let (PrivateContent::Project(manifest), Some(directory)) = (found, path.parent()) {
-                used.extend(files_used_by(&manifest, directory));
+            let is_private = || !self.scope.is_built && is_private(name, &|limit| filter::head(&path, limit));
+            match content::examine(name, read) {
+                Some(PrivateContent::Project(manifest)) => {
+                    used.extend(path.parent().into_iter().flat_map(|directory| files_used_by(&manifest, directory)));
+                    withheld.insert(name.clone());
+                }
+                None if !is_private() => {}
+                Some(PrivateContent::Credentials) | None => _ = sensitive.insert(name.clone()),
             }
-            withheld.insert(name.clone());
         }
         let uses = self.by_real_path(used);
         let mut shared = Vec::new();
-        for name in self.candidates() {
+        for name in self.candidates().filter(|name| !sensitive.contains(*name)) {
             match self.owner(name, &uses) {
                 Owner::Shared if !withheld.contains(name) => shared.push(name),
                 Owner::Other => {}
@@ -81,7 +92,7 @@ impl<'a> Site<'a> {
             withheld.insert(name.clone());
         }
         self.release_referenced(shared, &mut withheld);
-        withheld
+        (sensitive, withheld)
     }
 
     fn candidates(&self) -> impl Iterator<Item = &String> {
@@ -149,10 +160,32 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Names the settings and keys in the `served` directory of a zip file that the user has made.
-pub(in crate::app) fn archive_warning(archive: &FileTree, served: &str) -> Option<String> {
-    let is_private = |name: &str| is_within(name, served) && content::examine(name, || archive.read(name)).is_some();
-    let names = archive.find(MAX_ARCHIVE_DEPTH, &[], is_private);
-    let cause = "a zip file is uploaded as it is, so the site publishes the deployment settings or keys in";
-    (!names.is_empty()).then(|| format!("{cause} {}; remove them, or deploy the folder", some(names)))
+/// Refuses a zip file that the user has made, if its `served` directory has what a folder would not publish.
+pub(in crate::app) fn check_archive(archive: &FileTree, served: &str) -> Result<(), String> {
+    let published = PublishedNames::of(&archive.read(IGNORE_FILE).unwrap_or_default());
+    let is_withheld = |name: &str| {
+        is_private(name, &|limit| archive.head(name, limit)) || content::examine(name, || archive.read(name)).is_some()
+    };
+    let is_exposed = |name: &str| is_within(name, served) && !published.contains(name) && is_withheld(name);
+    let names = archive.find(MAX_ARCHIVE_DEPTH, &[], is_exposed);
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the zip file would publish the keys, dumps or deployment settings in {}; remove them, deploy the folder, or \
+         write `!NAME` in a {IGNORE_FILE} at the top of the zip",
+        some(names)
+    ))
+}
+
+/// The filter lets the keys of installed packages pass, but visitors get none.
+fn is_private(name: &str, head: Head<'_>) -> bool {
+    secret_files::is_secret(name, head) || secret_files::is_dump(name, head)
+}
+
+/// Whether `text` has `file` as the end of a path or as a whole word.
+fn mentions(text: &str, file: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || "._-(".contains(c);
+    text.match_indices(file)
+        .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + file.len()..].starts_with(is_part))
 }

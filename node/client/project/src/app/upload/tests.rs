@@ -1,5 +1,7 @@
 use std::{fs, os::unix::fs::symlink, process::Command};
 
+use whisp_plan::paths::file_name;
+
 use super::*;
 use crate::app::tests::folder;
 
@@ -51,9 +53,13 @@ fn secrets_caches_and_installed_packages_stay_here() {
     let folder = folder(&files);
     let upload = selected(folder.path(), &[]).unwrap();
     assert_eq!(names(&upload), kept);
-    assert_eq!(some(upload.ignored), "dist, key.pem");
+    assert_eq!(some(upload.ignored), "dist");
     assert!(upload.warnings[0].contains("lacks .env, a/.env.local; set"), "{:?}", upload.warnings);
-    assert!(upload.warnings[1].contains("lacks .netrc, .ssh, .streamlit/secrets.toml;"), "{:?}", upload.warnings);
+    assert!(
+        upload.warnings[1].contains("lacks .netrc, .ssh, .streamlit/secrets.toml, key.pem;"),
+        "{:?}",
+        upload.warnings
+    );
 
     assert!(names(&selected(folder.path(), &[".next/a.js"]).unwrap()).contains(&".next/a.js"));
     for (needed, cause) in
@@ -101,14 +107,20 @@ fn tracked_files_are_uploaded_despite_ignore_rules_unless_they_are_secret() {
 }
 
 #[test]
-fn a_key_is_uploaded_only_for_code_that_names_it_and_never_published() {
-    let mut files = ["jwt.pem", "deploy", "by-variable.key", "public/jwt.pem"].map(|name| (name, KEY)).to_vec();
-    files.extend([("a.js", "read('jwt.pem'); deploy()"), ("public-key.pem", "-----BEGIN PUBLIC KEY-----")]);
-    let scope =
-        UploadScope { served: Some("public"), values: &["by-variable.key".to_owned()], ..UploadScope::default() };
-    let upload = select(folder(&files).path(), &scope).unwrap();
-    assert_eq!(names(&upload), ["a.js", "by-variable.key", "jwt.pem", "public-key.pem"]);
-    assert!(upload.warnings[0].contains("lacks deploy, public/jwt.pem;"), "{:?}", upload.warnings);
+fn a_key_that_the_app_names_stops_the_upload_until_the_ignore_file_decides() {
+    let select_with = |lines: &str| {
+        let mut files = ["jwt.pem", "deploy", "by-variable.key"].map(|name| (name, KEY)).to_vec();
+        files.extend([("a.js", "read('jwt.pem'); deploy()"), (".gitignore", "*.pem"), (IGNORE_FILE, lines)]);
+        select(
+            folder(&files).path(),
+            &UploadScope { values: &["by-variable.key".to_owned()], ..UploadScope::default() },
+        )
+    };
+    assert!(select_with("").err().unwrap().starts_with("a command or variable names `by-variable.key`"));
+    assert!(select_with("by-variable.key").err().unwrap().starts_with("a.js:1 names `jwt.pem`"));
+    let upload = select_with("by-variable.key\n!jwt.pem").unwrap();
+    assert_eq!(names(&upload), ["a.js", "jwt.pem"]);
+    assert!(upload.warnings[0].contains("lacks deploy;"), "{:?}", upload.warnings);
 }
 
 /// What is uploaded of the folder `app`, which has the empty `files`, among the `others`.

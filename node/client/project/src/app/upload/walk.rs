@@ -6,16 +6,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use whisp_client::source::{IGNORE_FILE, IgnoreRule};
+use whisp_client::source::{IGNORE_FILE, filter::Verdict, private};
 use whisp_plan::{
     FileTree,
     paths::{file_name, parent},
+    secret_files,
 };
 
 use super::{
     UploadScope,
     git_rules::{self, GitRules},
-    is_hidden, is_within, private,
+    is_hidden, is_within,
 };
 use crate::files::{DEPLOYMENT_FILES, MANIFESTS};
 
@@ -29,7 +30,6 @@ pub(super) struct Walk<'a> {
     /// The entries that a `!` line includes by name.
     pub confirmed: BTreeSet<String>,
     pub ignored: Vec<String>,
-    pub secrets: Vec<String>,
     pub untracked: Vec<String>,
     /// Dotfiles and ignored files that are special files, lead out of the folder or configure another web server.
     pub unusable: Vec<String>,
@@ -44,7 +44,7 @@ struct Directory {
     is_only_tracked: bool,
 }
 
-enum Verdict {
+enum Choice {
     Upload,
     Skip,
     Ignored,
@@ -66,86 +66,86 @@ impl<'a> Walk<'a> {
             files: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             ignored: Vec::new(),
-            secrets: Vec::new(),
             untracked: Vec::new(),
             unusable: Vec::new(),
         })
     }
 
-    /// Whether the entry is uploaded.
-    pub fn visit(&mut self, name: &str, path: &Path, rule: IgnoreRule) -> Result<bool, String> {
-        let left_out = match self.judge(name, path, rule) {
-            Verdict::Upload => return self.add(name, path, rule).map(|()| true),
-            Verdict::Skip => return Ok(false),
-            Verdict::Ignored => &mut self.ignored,
-            Verdict::Secret => &mut self.secrets,
-            Verdict::Untracked => &mut self.untracked,
-            Verdict::Unusable => &mut self.unusable,
+    /// Whether the entry is wanted. The archive withholds a wanted secret, and names it.
+    pub fn visit(&mut self, name: &str, path: &Path, verdict: Verdict) -> Result<bool, String> {
+        let left_out = match self.judge(name, path, verdict) {
+            Choice::Upload => return self.add(name, path, verdict).map(|()| true),
+            Choice::Secret => return Ok(true),
+            Choice::Skip => return Ok(false),
+            Choice::Ignored => &mut self.ignored,
+            Choice::Untracked => &mut self.untracked,
+            Choice::Unusable => &mut self.unusable,
         };
         left_out.push(name.to_owned());
         Ok(false)
     }
 
-    fn judge(&self, name: &str, path: &Path, rule: IgnoreRule) -> Verdict {
+    fn judge(&self, name: &str, path: &Path, verdict: Verdict) -> Choice {
         let scope = self.scope;
         let leads_to_served = scope.served.is_some_and(|served| is_within(served, name));
         let is_irrelevant = scope.is_only_served && !scope.serves(name) && !leads_to_served;
-        if is_irrelevant || rule == IgnoreRule::Excluded || private::is_never_uploaded(path) {
-            return Verdict::Skip;
+        if is_irrelevant || verdict == Verdict::Excluded || private::is_never_uploaded(path) {
+            return Choice::Skip;
         }
-        if rule == IgnoreRule::IncludedByName {
-            return Verdict::Upload;
+        if verdict == Verdict::IncludedByName {
+            return Choice::Upload;
         }
-        let (is_needed, is_dotfile) = (self.is_needed(name, rule), is_hidden(file_name(name)));
-        let is_secret = || private::is_secret(name, path);
-        if is_dotfile && is_secret() {
-            return Verdict::Secret;
+        let (is_needed, is_dotfile) = (self.is_needed(name, verdict), is_hidden(file_name(name)));
+        if is_dotfile && verdict == Verdict::Secret {
+            return Choice::Secret;
         }
         if scope.is_only_served && is_dotfile && !leads_to_served {
-            return if file_name(name) == ".htaccess" { Verdict::Unusable } else { Verdict::Skip };
+            return if file_name(name) == ".htaccess" { Choice::Unusable } else { Choice::Skip };
         }
         let is_local = MANIFESTS.contains(&name)
             || DEPLOYMENT_FILES.contains(&name)
             || private::is_tool_state(name)
             || scope.excluded.iter().any(|excluded| excluded == name)
-            || rule == IgnoreRule::ExcludedByDefault && !private::is_example(name);
+            || verdict == Verdict::Clutter;
         if is_local && !is_needed {
-            return Verdict::Skip;
+            return Choice::Skip;
+        }
+        if verdict == Verdict::Secret {
+            return Choice::Secret;
         }
         let is_ignored = !is_needed && self.is_ignored(name, path);
-        if is_ignored && (!self.tracked().contains(name) || self.is_at_risk(name)) {
-            return Verdict::Ignored;
-        }
-        if is_secret() || is_ignored && path.is_file() && private::is_named_like_secret(name) {
-            return Verdict::Secret;
+        let is_committed_by_mistake =
+            || self.is_at_risk(name) || path.is_file() && secret_files::is_named_like_secret(name);
+        if is_ignored && (!self.tracked().contains(name) || is_committed_by_mistake()) {
+            return Choice::Ignored;
         }
         if (is_hidden(name) || is_ignored) && (leads_out(path, &self.root) || !(path.is_file() || path.is_dir())) {
-            return Verdict::Unusable;
+            return Choice::Unusable;
         }
         if is_dotfile && !is_needed && self.is_untracked(name) && !is_declaration(name) {
-            return Verdict::Untracked;
+            return Choice::Untracked;
         }
-        Verdict::Upload
+        Choice::Upload
     }
 
-    fn add(&mut self, name: &str, path: &Path, rule: IgnoreRule) -> Result<(), String> {
+    fn add(&mut self, name: &str, path: &Path, verdict: Verdict) -> Result<(), String> {
         if leads_out(path, &self.root) {
             let next_step = format!("copy its target into the folder, or list it in {IGNORE_FILE}");
             return Err(format!("`{name}` is a link that leads out of the folder; {next_step}"));
         }
         if path.is_dir() {
-            let directory = self.enter(name, path, rule)?;
+            let directory = self.enter(name, path, verdict)?;
             self.directories.insert(name.to_owned(), directory);
         }
         self.files.extend(path.metadata().ok().filter(|it| it.is_file()).map(|it| (name.to_owned(), it.len())));
         self.entries.insert(name.to_owned());
-        self.confirmed.extend((rule == IgnoreRule::IncludedByName).then(|| name.to_owned()));
+        self.confirmed.extend((verdict == Verdict::IncludedByName).then(|| name.to_owned()));
         Ok(())
     }
 
-    fn enter(&self, name: &str, path: &Path, rule: IgnoreRule) -> Result<Directory, String> {
+    fn enter(&self, name: &str, path: &Path, verdict: Verdict) -> Result<Directory, String> {
         let outer = &self.directories[parent(name)];
-        let (is_ignored, is_needed) = (self.is_ignored(name, path), self.is_needed(name, rule));
+        let (is_ignored, is_needed) = (self.is_ignored(name, path), self.is_needed(name, verdict));
         // The rules that ignore a build's directory often ignore its kinds of files too.
         let inherited = if is_ignored { GitRules::default() } else { outer.rules.clone() };
         let (mut rules, mut all_rules) = (inherited.enter(path)?, outer.all_rules.clone().enter(path)?);
@@ -155,8 +155,8 @@ impl<'a> Walk<'a> {
         Ok(Directory { rules, all_rules, is_only_tracked: is_ignored && !is_needed })
     }
 
-    fn is_needed(&self, name: &str, rule: IgnoreRule) -> bool {
-        matches!(rule, IgnoreRule::IncludedByName | IgnoreRule::IncludedWithAll)
+    fn is_needed(&self, name: &str, verdict: Verdict) -> bool {
+        matches!(verdict, Verdict::IncludedByName | Verdict::IncludedWithAll)
             || self.scope.needed.iter().any(|needed| is_within(needed, name))
     }
 
@@ -171,7 +171,7 @@ impl<'a> Walk<'a> {
 
     /// Whether visitors would get a file that looks private.
     fn is_at_risk(&self, name: &str) -> bool {
-        self.scope.serves(name) && private::is_sensitive(name)
+        self.scope.serves(name) && secret_files::is_sensitive(name)
     }
 
     /// Whether Git tracks other files of the entry's directory, but not the entry.

@@ -1,5 +1,3 @@
-use whisp_client::source::IGNORE_FILE;
-
 use super::*;
 use crate::app::{tests::folder, upload::select};
 
@@ -95,8 +93,24 @@ fn any_manifest_in_the_site_names_functions_and_other_apps() {
 }
 
 #[test]
-fn a_zip_file_gets_a_warning() {
-    let archive = FileTree::memory([("a/live.yaml", DEPLOYMENT), ("b/index.html", "")]);
-    assert!(archive_warning(&archive, "a").unwrap().contains("in a/live.yaml;"));
-    assert_eq!(archive_warning(&archive, "b"), None);
+fn dumps_are_not_published_but_a_server_or_a_build_gets_them() {
+    let files = [("index.html", ""), ("db/shop.sql", ""), ("public/a.sqlite", ""), ("secrets.json", "{}")];
+    assert_eq!(published(&files), "index.html");
+    let server = UploadScope { served: Some("public"), ..UploadScope::default() };
+    assert_eq!(uploaded(&files, &server), "db/shop.sql index.html");
+    let built = UploadScope { served: Some("."), is_built: true, ..UploadScope::default() };
+    assert_eq!(uploaded(&files, &built), "db/shop.sql index.html public/a.sqlite");
+
+    let linked = [("index.html", "<a href='a.sql'>"), ("a.sql", "")];
+    let error = select(folder(&linked).path(), &UploadScope { is_built: false, ..built }).err().unwrap();
+    assert!(error.starts_with("index.html:1 names `a.sql`") && error.contains("`!a.sql`"), "{error}");
+    assert_eq!(published(&[linked[0], linked[1], (IGNORE_FILE, "!a.sql")]), "a.sql index.html");
+}
+
+#[test]
+fn a_zip_file_with_such_files_is_refused() {
+    let files = [("a/live.yaml", DEPLOYMENT), ("a/b.sql", ""), ("a/c.sql", ""), (IGNORE_FILE, "!c.sql"), ("b/a", "")];
+    let archive = FileTree::memory(files);
+    assert!(check_archive(&archive, "a").unwrap_err().contains("in a/b.sql, a/live.yaml;"));
+    assert_eq!(check_archive(&archive, "b"), Ok(()));
 }

@@ -1,0 +1,69 @@
+//! Refuses a version that would show visitors what its author has not meant for them. Every client's upload passes
+//! here, and so does the output of a build.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::{
+    app::{App, ingress::AppAccess},
+    entity::{Action, Exec},
+};
+use whisp_jobs::archive::listing::{self, ListedFile};
+use whisp_plan::{
+    paths::{file_name, join},
+    secret_files::{self, IGNORE_FILE, PublishedNames},
+    site_login, text,
+};
+use whisp_public_api::settings::{Annotated, Subject, protection};
+
+use super::build::source_of;
+use crate::{EntityError, rollouts::is_app};
+
+const MAX_IGNORE_BYTES: u64 = 1 << 20;
+
+/// Checks the annotations that `action` has once a request is merged with the stored ones.
+pub(super) fn check_annotations(action: &Action) -> Result<(), EntityError> {
+    let entity = match action.exec {
+        _ if is_app(action) => Annotated::App,
+        Exec::Sequence { .. } => Annotated::Sequence,
+        _ => Annotated::Function,
+    };
+    let subject = Subject { is_complete: true, ..Subject::new(entity, &action.annotations) };
+    let refusal = protection::refusals(&subject).next();
+    refusal.map_or(Ok(()), |(_, text)| Err(EntityError::bad_request(text)))
+}
+
+/// Checks the new `code` of an app that will have this `access`.
+pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> Result<(), EntityError> {
+    let Some(app) = App::of(action).map_err(EntityError::bad_request)? else { return Ok(()) };
+    // What cannot be listed cannot be served or unpacked either, which the rollout reports.
+    let source = source_of(action, code);
+    let dir = app.files.as_ref().map(|files| files.dir.as_str());
+    let served = dir.and_then(|dir| listing::list(code, dir).ok()).unwrap_or_default();
+    let sent = listing::list(&source, "").unwrap_or_default();
+    let mut files: BTreeMap<String, &ListedFile<'_>> = sent.iter().map(|file| (file.path.clone(), file)).collect();
+    files.extend(served.iter().map(|file| (join(dir.unwrap_or("."), &file.path), file)));
+
+    let head = |path: &str, limit| files.get(path)?.head(limit);
+    if access == AppAccess::Public
+        && let Some(refusal) = site_login::refusal(&app, files.keys().map(String::as_str), head)
+    {
+        return Err(EntityError::bad_request(format!("The file {refusal}.")));
+    }
+    let published = PublishedNames::of(&head(IGNORE_FILE, MAX_IGNORE_BYTES).and_then(text::decode).unwrap_or_default());
+    let Some(file) = served.iter().find(|file| is_private(file) && !published.contains(&file.path)) else {
+        return Ok(());
+    };
+    Err(EntityError::bad_request(format!(
+        "Visitors could download `{}`, which looks like a key, a credential or a dump. Keep it out of the static \
+         directory, or write `!{}` in {IGNORE_FILE} to publish it.",
+        join(dir.unwrap_or("."), &file.path).escape_debug(),
+        file_name(&file.path).escape_debug()
+    )))
+}
+
+/// Nodes serve no dotfiles.
+fn is_private(file: &ListedFile<'_>) -> bool {
+    let (name, head) = (file.path.as_str(), |limit| file.head(limit));
+    !secret_files::is_hidden(name) && (secret_files::is_secret(name, &head) || secret_files::is_dump(name, &head))
+}
