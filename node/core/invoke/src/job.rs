@@ -115,7 +115,7 @@ impl Job {
         let Some(responder) = &self.responder else { return record };
         let outcome = match self.stream.as_ref().and_then(Sink::head) {
             Some(head) => responder.respond_to_stream(&head),
-            None => at_deadline.unwrap_or_else(|| responder.respond(&record.response)),
+            None => at_deadline.unwrap_or_else(|| responder.respond(&record)),
         };
         outcome.annotate(&mut record);
         if web::is_notable(&record, self.work.received_ms) {

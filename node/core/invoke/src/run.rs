@@ -27,8 +27,9 @@ use whisp_containers::{
     backend::Loss,
     container::Phase,
     runtime::{
+        error_mask::ErrorOrigin,
         outcome::{RunVerdict, classify_run},
-        proxy_client::{AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
+        proxy_client::{Answer, AnswerBody, AnswerLimits, CallOutcome, Endpoint, Observed, ProxyConnection},
     },
 };
 use whisp_entities::{
@@ -103,6 +104,9 @@ impl Ran {
         if recipient == Recipient::Record {
             large_result::fail_if_unstorable(&mut record);
         }
+        if job.responder.is_some() || web::has_visitor(job.flow.as_deref()) {
+            web::mark_run(&mut record, action.action.exec.kind(), used.findings.origin, cause.as_deref());
+        }
         web::annotate_step(job.flow.as_deref(), &mut record);
         // A conductor succeeds when it ends its composition with an error.
         if record.response.status != ActivationStatus::Success || action.action_type == ActionType::Conductor {
@@ -121,6 +125,8 @@ pub(crate) struct Findings {
     cause: Option<String>,
     /// The function has thrown an exception, which its launcher has turned into an application error.
     has_thrown: bool,
+    /// Where an application error comes from. One that the node has put in place of the result counts as thrown.
+    origin: ErrorOrigin,
     /// Lines for the activation's log.
     notes: Vec<String>,
     /// Set from the beginning of an attempt until the action is sent its arguments.
@@ -156,7 +162,14 @@ impl Used {
     pub const NOTHING: Self = Self {
         lease: None,
         reusable: false,
-        findings: Findings { stream: None, cause: None, has_thrown: false, notes: Vec::new(), is_starting: false },
+        findings: Findings {
+            stream: None,
+            cause: None,
+            has_thrown: false,
+            origin: ErrorOrigin::Returned,
+            notes: Vec::new(),
+            is_starting: false,
+        },
         log_limit: ByteSize(0),
         is_killed: false,
         has_timed_out: false,
@@ -409,6 +422,8 @@ async fn attempt(
         called = Box::pin(relay.run(lease, called, findings.stream.insert(Summary::default()))).await;
     }
     if let Some(error_mask) = &lease.error_mask {
+        let is_too_long = matches!(called.observed, Observed::Answer(Answer { body: AnswerBody::TooLong { .. }, .. }));
+        findings.origin = if is_too_long { ErrorOrigin::Thrown } else { error_mask.origin(&called) };
         findings.cause = error_mask.apply(&mut called).map(|cause| lease.container.complete_cause(cause));
         findings.has_thrown = findings.cause.is_some();
     }

@@ -1,5 +1,7 @@
 //! What invocation knows of web actions: the annotation [`STRICT`], and what a record says about the response.
 
+mod uncaught;
+
 use std::{fmt::Debug, sync::Arc};
 
 use jiff::Timestamp;
@@ -16,6 +18,8 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+pub use self::uncaught::is_uncaught;
+pub(crate) use self::uncaught::{StepExceptions, mark_run};
 use crate::lineage::Lineage;
 
 /// The annotation that selects [`Rules::Strict`]. Only the JSON value `true` counts.
@@ -32,7 +36,7 @@ pub(crate) const STRICT_VARIABLE: &str = "__WHISP_WEB_STRICT";
 /// A web call is slow if this long passes from its arrival to its end.
 const SLOW_REQUEST_MS: u64 = 1000;
 
-/// Why a visitor gets 202.
+/// Why a visitor gets the [late status](Rules::late_status).
 pub(crate) const TOO_LATE: &str = "the call had not ended when the request timed out";
 
 /// How results become responses.
@@ -47,6 +51,14 @@ impl Rules {
     pub fn of(action: &Action) -> Self {
         let is_strict = action.annotations.get(STRICT).is_some_and(|value| value.as_str() == "true");
         if is_strict { Self::Strict } else { Self::OpenWhisk }
+    }
+
+    /// What a visitor gets whose call continues after the wait. The call may still fail, which a 202 would hide.
+    pub fn late_status(self) -> u16 {
+        match self {
+            Self::OpenWhisk => 202,
+            Self::Strict => 504,
+        }
     }
 }
 
@@ -74,7 +86,7 @@ pub struct WebRequest {
 pub trait Responder: Debug + Send + Sync {
     fn request(&self) -> &WebRequest;
 
-    fn respond(&self, response: &Response) -> HttpOutcome;
+    fn respond(&self, record: &Activation) -> HttpOutcome;
 
     /// `head` is the result without the body, which is streamed.
     fn respond_to_stream(&self, head: &str) -> HttpOutcome;
@@ -98,8 +110,8 @@ impl HttpOutcome {
     pub(crate) const STILL_RUNNING: Self = Self { status: 503, flaw: None };
 
     /// The call has outlasted its visitor's wait, and continues as accepted work.
-    pub(crate) fn accepted() -> Self {
-        Self { status: 202, flaw: Some(TOO_LATE.to_owned()) }
+    pub(crate) fn accepted(rules: Rules) -> Self {
+        Self { status: rules.late_status(), flaw: Some(TOO_LATE.to_owned()) }
     }
 
     /// Adds the status to `record`, and why its result was not sent, if so.
@@ -119,8 +131,8 @@ impl HttpOutcome {
         if status != 204 {
             record.annotations.set(WEB_ERROR, RawJson::from(json!({ "status": status, "reason": reason })));
         }
-        // Only the strict rules blame the action for a flaw.
-        if status >= 500 && record.response.status == ActivationStatus::Success {
+        // Only the strict rules blame the action for a flaw. The result of a late call may be in no other place.
+        if status == 500 && record.response.status == ActivationStatus::Success {
             record.response = Response::failure(ActivationStatus::ApplicationError, &text);
         }
     }
@@ -163,16 +175,22 @@ pub(crate) fn is_notable(record: &Activation, received_ms: u64) -> bool {
         || http_status(record).is_some_and(|status| status >= 400)
 }
 
+/// Whether a visitor has called `flow`. Its outermost frame then has an HTTP status from its start, and takes it to peers
+/// and to the shard.
+pub(crate) fn has_visitor(flow: Option<&Flow>) -> bool {
+    flow.is_some_and(|flow| flow.outermost().annotations.get(HTTP_STATUS).is_some())
+}
+
 /// Marks `record`, of a step or a nested flow in `flow`, if a visitor has called the flow and the record's error is a
-/// deliberate response. The outermost frame has an HTTP status from its start, and takes it to peers and to the shard.
+/// deliberate response.
 pub(crate) fn annotate_step(flow: Option<&Flow>, record: &mut Activation) {
-    if flow.is_some_and(|flow| flow.outermost().annotations.get(HTTP_STATUS).is_some()) {
+    if has_visitor(flow) {
         mark_deliberate_status(record);
     }
 }
 
 fn mark_deliberate_status(record: &mut Activation) {
-    if matches!(chosen_status(&record.response), Some(300..500)) {
+    if matches!(chosen_status(&record.response), Some(300..500)) && !is_uncaught(record) {
         record.annotations.set(DELIBERATE_STATUS, true);
     }
 }

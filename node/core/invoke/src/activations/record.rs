@@ -14,7 +14,7 @@ use whisp_entities::resolved::{ResolvedAction, filter_name};
 
 use crate::{
     lineage::Lineage,
-    web::{self, HttpOutcome},
+    web::{self, HttpOutcome, Rules},
 };
 
 /// Room for the annotations of a warm call, including those that are added later.
@@ -77,7 +77,7 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
         publish: false,
         filter_name: Arc::clone(&recorded.filter_name),
     };
-    with_late_response(record, work)
+    with_late_response(record, work, || Rules::of(stored))
 }
 
 /// The record for `work` whose action was deleted, is unreadable or may not run. `version` is the action's, if known.
@@ -105,7 +105,7 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
         publish: false,
         filter_name: filter_name(package, work.binding.as_ref(), &work.action.name),
     };
-    with_late_response(record, work)
+    with_late_response(record, work, || Rules::OpenWhisk)
 }
 
 /// The `causedBy` annotation, if `work` has a parent activation or a map.
@@ -115,9 +115,9 @@ pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
 }
 
 /// Adds what the visitor got, if `work` is a web call that outlasted the visitor's wait in a queue.
-fn with_late_response(mut record: Activation, work: &AcceptedWork) -> Activation {
+fn with_late_response(mut record: Activation, work: &AcceptedWork, rules: impl FnOnce() -> Rules) -> Activation {
     if Lineage::is_accepted_web_call(work) {
-        HttpOutcome::accepted().annotate(&mut record);
+        HttpOutcome::accepted(rules()).annotate(&mut record);
         web::note_request(&mut record, work);
     }
     record

@@ -35,7 +35,7 @@ use crate::{
     start::{self, Facts, Verdict, Visibility},
     telemetry::in_this_transaction,
     usage::EndedCall,
-    web::HttpOutcome,
+    web::{HttpOutcome, Rules},
 };
 
 /// A call that has queued for this long is decided again. A container's own start does not count, or an action that is
@@ -386,7 +386,7 @@ impl Invoker {
                 if accepted.is_ok() && job.responder.is_some() {
                     self.0.context.meter.calls.count_late_response(&job.work.namespace, action);
                 }
-                let outcome = if accepted.is_ok() { HttpOutcome::accepted() } else { HttpOutcome::STILL_RUNNING };
+                let outcome = if accepted.is_ok() { HttpOutcome::accepted(Rules::of(&action.action)) } else { HttpOutcome::STILL_RUNNING };
                 (running.await, Some(outcome))
             }
         };

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use protocol::{ActivationId, ByteSize, json::Members};
+use protocol::{ActivationId, ByteSize, RawJson, error_cause, json::Members};
 use tokio::time::{Instant, timeout};
 use whisp_containers::{
     container::Live,
@@ -20,6 +20,10 @@ use super::{
 
 /// How long an action may take to end a cancelled stream. A generator notices only at its next `yield`.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a visitor's status and headers wait for the first chunk. A body that fails before they leave gets an error
+/// response, whereas a later failure can only break the response.
+const FIRST_CHUNK_WAIT: Duration = Duration::from_secs(2);
 
 /// What relaying needs to know of an activation.
 pub(crate) struct Relay<'a> {
@@ -40,6 +44,13 @@ enum Destination {
     Nowhere,
 }
 
+/// A [`Part`] whose outcome has been checked.
+enum Event {
+    Data(Vec<u8>),
+    /// As [`End::failure`].
+    End(Option<Vec<u8>>),
+}
+
 /// How an action ended its stream.
 struct End {
     /// A JSON object with the member `error`.
@@ -58,16 +69,24 @@ impl Relay<'_> {
             return opening;
         };
         let mut stream = self.metrics.begin(summary);
-        let mut destination = self.destination(head);
+        let relayed = async {
+            let first = match self.sink {
+                Some(_) => timeout(FIRST_CHUNK_WAIT, next_event(&mut frames)).await.ok().transpose()?,
+                None => None,
+            };
+            let mut destination = self.destination(head, first.as_ref());
+            let end = transfer(first, &mut frames, &mut destination, &mut stream).await?;
+            io::Result::Ok((destination, end))
+        };
         let time_left = self.timeout.saturating_sub(opening.elapsed);
         let transferred = tokio::select! {
             biased;
-            transferred = timeout(time_left, transfer(&mut frames, &mut destination, &mut stream)) => transferred,
+            transferred = timeout(time_left, relayed) => transferred,
             never = container.drain_logs() => match never {},
         };
         let elapsed = opening.elapsed + began.elapsed();
         let (observed, ended) = match transferred {
-            Ok(Ok(end)) if elapsed < self.timeout => {
+            Ok(Ok((destination, end))) if elapsed < self.timeout => {
                 let (body, ended) = destination.finish(head, end);
                 (Observed::Answer(Answer { status: 200, body }), ended)
             }
@@ -78,30 +97,35 @@ impl Relay<'_> {
         CallOutcome { observed, elapsed }
     }
 
-    fn destination(&self, head: &AnswerBody) -> Destination {
+    fn destination(&self, head: &AnswerBody, first: Option<&Event>) -> Destination {
         let Some(head) = text(head).filter(|head| has_error(head) == Some(false)) else { return Destination::Nowhere };
-        match self.sink.and_then(|sink| sink.open(self.activation_id, head.to_owned())) {
+        let sink = self.sink.filter(|_| !matches!(first, Some(Event::End(Some(_)))));
+        match sink.and_then(|sink| sink.open(self.activation_id, head.to_owned())) {
             Some(writer) => Destination::Client(writer),
             None => Destination::Collector(Collector::new(self.result_limit)),
         }
     }
 }
 
-/// Passes the body on until it ends, or cancels it when `destination` takes no more.
+/// Passes the body on until it ends, or cancels it when `destination` takes no more. `first` has been read already.
 async fn transfer(
+    mut first: Option<Event>,
     frames: &mut BodyStream<'_>,
     destination: &mut Destination,
     stream: &mut OpenStream<'_>,
 ) -> io::Result<End> {
     loop {
-        let part = tokio::select! {
-            biased;
-            part = frames.next() => part?,
-            () = destination.closed() => break,
+        let event = match first.take() {
+            Some(event) => event,
+            None => tokio::select! {
+                biased;
+                event = next_event(frames) => event?,
+                () = destination.closed() => break,
+            },
         };
-        let data = match part {
-            Part::Data(data) => data,
-            Part::End(outcome) => return Ok(End { failure: failure(outcome)?, was_cancelled: false }),
+        let data = match event {
+            Event::Data(data) => data,
+            Event::End(failure) => return Ok(End { failure, was_cancelled: false }),
         };
         stream.add_bytes(data.len());
         stream.summary.chunks = frames.chunks();
@@ -115,6 +139,14 @@ async fn transfer(
         Ok(None)
     });
     Ok(End { failure: failure?, was_cancelled: true })
+}
+
+/// Cancel safe.
+async fn next_event(frames: &mut BodyStream<'_>) -> io::Result<Event> {
+    Ok(match frames.next().await? {
+        Part::Data(data) => Event::Data(data),
+        Part::End(outcome) => Event::End(failure(outcome)?),
+    })
 }
 
 /// Discards the chunks that were under way, which also unblocks the action's write.
@@ -159,7 +191,9 @@ impl Destination {
             (Self::Collector(collector), None) => match collector.into_result(text(head).unwrap_or_default()) {
                 Ok(result) => (AnswerBody::Whole(result.into()), Ended::Completed),
                 Err(error) => {
-                    let result = serde_json::json!({ "error": error.to_string() }).to_string();
+                    // The action has not returned this error, so it has the mark of an exception.
+                    let text = RawJson::string(&error.to_string());
+                    let result = format!(r#"{{"{}":true,"error":{}}}"#, error_cause::MARK, text.as_str());
                     (AnswerBody::Whole(result.into()), Ended::Failed)
                 }
             },

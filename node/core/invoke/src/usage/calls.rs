@@ -26,7 +26,7 @@ use super::{
     node_series::NodeSeries,
     pending::{PendingSum, was_ended_by_purge},
 };
-use crate::web::TOO_LATE;
+use crate::web::{Rules, TOO_LATE};
 
 /// How long calls are summed before they are committed, and so how many a crash can lose. Readers need not wait for it.
 const FLUSH_DELAY: Duration = Duration::from_secs(5);
@@ -141,9 +141,10 @@ impl CallMeter {
         }
     }
 
-    /// Counts the failure of a web call whose visitor gets 202. The statistics get the call once it has ended.
+    /// Counts the failure of a web call that has outlasted its visitor's wait. The statistics get the call once it has ended.
     pub fn count_late_response(&self, caller: &EntityName, action: &ResolvedAction) {
-        let failure = FailedCall::new(&format!("HTTP 202, {TOO_LATE}"), None);
+        let status = Rules::of(&action.action).late_status();
+        let failure = FailedCall::new(&format!("HTTP {status}, {TOO_LATE}"), None);
         self.count_direct(CalledAction::new(caller, action), Some(failure));
     }
 

@@ -33,6 +33,16 @@ struct Initialized {
     marks_exceptions: bool,
 }
 
+/// What a runtime says about the error in an answer, if that has one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ErrorOrigin {
+    #[default]
+    Returned,
+    Thrown,
+    /// The runtime does not mark its exceptions.
+    Unknown,
+}
+
 impl ErrorMask {
     /// `mask` is that of the container's logs, and `init` the outcome of its `/init`.
     pub fn new(mask: Arc<LogMask>, init: &CallOutcome) -> Self {
@@ -47,6 +57,17 @@ impl ErrorMask {
 
     pub fn log_mask(&self) -> &Arc<LogMask> {
         &self.mask
+    }
+
+    /// Reads the mark, so it must precede [`Self::apply`].
+    pub fn origin(&self, outcome: &CallOutcome) -> ErrorOrigin {
+        let Observed::Answer(Answer { body, .. }) = &outcome.observed else { return ErrorOrigin::Returned };
+        let (AnswerBody::Whole(bytes) | AnswerBody::TooLong { prefix: bytes, .. }) = body;
+        match after_first_key(bytes, MARK) {
+            Some(_) => ErrorOrigin::Thrown,
+            None if self.marks_exceptions => ErrorOrigin::Returned,
+            None => ErrorOrigin::Unknown,
+        }
     }
 
     /// Masks the answer if it may come from an exception, and removes its mark. Of any other, it reads only the first key.

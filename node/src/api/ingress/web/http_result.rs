@@ -15,6 +15,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use protocol::json::Members;
+use serde::Deserialize;
 use serde_json::Value;
 use whisp_invoke::{media_type::MediaType, web::Rules};
 
@@ -33,6 +34,8 @@ const FRAMING: [&str; 8] =
     ["connection", "content-length", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade"];
 /// Other values of `Content-Encoding`, such as a character set, are mistakes that clients ignore.
 const CODINGS: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
+
+const OCTET_STREAM: &str = "application/octet-stream";
 
 /// As lenient as Java's decoder, which OpenWhisk uses.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -175,6 +178,9 @@ fn content<'a>(members: &Members<'a>, headers: &Headers, rules: Rules) -> Result
     let body = members.optional("body").map(|body| body.get()).filter(|body| *body != r#""""#);
     let Some(body) = body else { return Ok(None) };
     Ok(Some(match (string(body), headers.media_type()?) {
+        (None, media) if let Some(bytes) = buffer(body, rules) => {
+            Content::Bytes(media.map_or(OCTET_STREAM.into(), |media| media.of_response().into()), bytes.into())
+        }
         // An encoded body is binary, whatever its type.
         (Some(text), media) if let Some(coding) = headers.coding() => {
             let bytes = BASE64.decode(text.trim()).map_err(|_| Flaw::EncodedText(coding))?;
@@ -186,6 +192,21 @@ fn content<'a>(members: &Members<'a>, headers: &Headers, rules: Rules) -> Result
         (None, Some(media)) if media.is_json() => Content::Json(media.of_response().into(), body),
         (None, Some(media)) => return Err(Flaw::NoString(media.of_response())),
     }))
+}
+
+/// The bytes of a Node.js `Buffer` that has been serialized, as by OpenWhisk's image or in a step of a sequence.
+fn buffer(json: &str, rules: Rules) -> Option<Vec<u8>> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Serialized<'a> {
+        r#type: &'a str,
+        data: Vec<u8>,
+    }
+    if rules != Rules::Strict || !json.starts_with('{') {
+        return None;
+    }
+    let Serialized { r#type, data } = serde_json::from_str(json).ok()?;
+    (r#type == "Buffer").then_some(data)
 }
 
 fn decode(text: String, media: &MediaType, rules: Rules) -> Result<Bytes, Flaw> {

@@ -10,8 +10,8 @@ use actix_web::{
     },
     web::Bytes,
 };
-use protocol::{ActivationStatus, ErrorCode, activation::Response, json::Members};
-use whisp_invoke::web::{Extension, Rules};
+use protocol::{Activation, ActivationStatus, ErrorCode, activation::Response, json::Members};
+use whisp_invoke::web::{Extension, Rules, is_uncaught};
 
 use super::{flaw::Flaw, http_result, media, stream::StreamedBody};
 use crate::api::request::error::ApiError;
@@ -56,6 +56,9 @@ pub enum Framing {
 pub enum OutputError {
     #[error("There was an error processing your request.")]
     ActionFailed,
+    /// Like `ActionFailed`, for an exception that OpenWhisk would have sent.
+    #[error("There was an error processing your request.")]
+    Uncaught,
     #[error("Response does not include requested property.")]
     MissingProperty,
     /// The result does not have the form that this media type needs.
@@ -73,18 +76,37 @@ impl OutputError {
     pub fn refusal(&self, rules: Rules) -> ApiError {
         match (rules, self) {
             (_, Self::NotAcceptable(_)) => ApiError::new(ErrorCode::NotAcceptable, self.to_string()),
-            (Rules::Strict, _) => ApiError::new(ErrorCode::Internal, Self::ActionFailed.to_string()),
+            (Rules::Strict, _) | (_, Self::Uncaught) => {
+                ApiError::new(ErrorCode::Internal, Self::ActionFailed.to_string())
+            }
             (Rules::OpenWhisk, Self::MissingProperty) => ApiError::new(ErrorCode::NotFound, self.to_string()),
             (Rules::OpenWhisk, _) => ApiError::bad_request(self.to_string()),
         }
     }
 }
 
-/// Transcodes the result, or the value of `error` for an application error.
+/// Transcodes the result of `record`, or the value of `error` for an application error that the action has returned.
 ///
 /// # Errors
 /// [`OutputError`]
 pub fn transcode(
+    record: &Activation,
+    extension: Extension,
+    rules: Rules,
+    indent: Indent,
+) -> Result<Reply, OutputError> {
+    let response = &record.response;
+    let transcoded = transcode_response(response, extension, rules, indent);
+    if !is_uncaught(record) {
+        return transcoded;
+    }
+    // OpenWhisk withholds an exception that is a text, as Python's is, with some extensions. That 400 stays.
+    let is_text = response.status == ActivationStatus::ApplicationError
+        && value(response, rules).is_ok_and(|error| error.starts_with('"'));
+    Err(transcoded.err().filter(|_| is_text).unwrap_or(OutputError::Uncaught))
+}
+
+fn transcode_response(
     response: &Response,
     extension: Extension,
     rules: Rules,
@@ -192,7 +214,8 @@ mod tests {
 
     fn body(status: ActivationStatus, result: &str, extension: Extension) -> Result<Bytes, OutputError> {
         let response = Response { status, result: Some(RawJson::checked(result)), size: None };
-        transcode(&response, extension, Rules::OpenWhisk, str::to_owned).map(|reply| reply.entity.unwrap().body)
+        transcode_response(&response, extension, Rules::OpenWhisk, str::to_owned)
+            .map(|reply| reply.entity.unwrap().body)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::{ActivationStatus, activation::Response};
+use protocol::{Activation, ActivationStatus};
 use whisp_invoke::web::{Extension, HttpOutcome, Responder, Rules, WebRequest};
 
 use super::{
@@ -33,18 +33,18 @@ impl WebResponder {
         Self { request, rules, indent: pretty, decided: Mutex::new(None) }
     }
 
-    /// The reply for the `response` of the finished call, which may have ended on a peer.
-    pub fn take_reply(&self, response: &Response) -> Result<Reply, OutputError> {
+    /// The reply for the `record` of the finished call, which may have ended on a peer.
+    pub fn take_reply(&self, record: &Activation) -> Result<Reply, OutputError> {
         let decided = self.decided.lock().take();
-        decided.unwrap_or_else(|| self.reply(response))
+        decided.unwrap_or_else(|| self.reply(record))
     }
 
     pub fn reply_to_stream(&self, head: &str) -> Result<Reply, OutputError> {
         http_result::transcode_head(head)?.negotiate(&self.request.accept, Framing::Streamed)
     }
 
-    fn reply(&self, response: &Response) -> Result<Reply, OutputError> {
-        let reply = output::transcode(response, self.request.extension, self.rules, self.indent)?;
+    fn reply(&self, record: &Activation) -> Result<Reply, OutputError> {
+        let reply = output::transcode(record, self.request.extension, self.rules, self.indent)?;
         reply.negotiate(&self.request.accept, Framing::Whole)
     }
 
@@ -58,6 +58,9 @@ impl WebResponder {
             // An error that is only a text was never meant as a response.
             Err(OutputError::Flawed(Flaw::NoObject)) if ended != ActivationStatus::Success => None,
             Err(OutputError::Flawed(flaw)) if self.request.extension == Extension::Http => Some(flaw.to_string()),
+            Err(OutputError::Uncaught) if ended == ActivationStatus::Success => {
+                Some("the result is the uncaught exception of a step".to_owned())
+            }
             // A 4xx blames the visitor's choice of the extension instead.
             Err(OutputError::Invalid(_) | OutputError::MissingProperty)
                 if ended == ActivationStatus::Success && status.is_server_error() =>
@@ -75,9 +78,9 @@ impl Responder for WebResponder {
         &self.request
     }
 
-    fn respond(&self, response: &Response) -> HttpOutcome {
-        let reply = self.reply(response);
-        let outcome = self.outcome(&reply, response.status);
+    fn respond(&self, record: &Activation) -> HttpOutcome {
+        let reply = self.reply(record);
+        let outcome = self.outcome(&reply, record.response.status);
         *self.decided.lock() = Some(reply);
         outcome
     }
