@@ -218,7 +218,7 @@ impl Arguments {
         warnings.extend(ingress.warnings);
         let hosts = Hosts::read(&host).map_err(after_deployment)?;
         warnings.extend(certificates::wait(&host, &[&name]).into_iter().inspect(|warning| output::warning(warning)));
-        let urls: Vec<&str> = hosts.of(&name).map(|claim| claim.url.as_str()).collect();
+        let urls: Vec<&str> = hosts.open_urls(&name).collect();
         if self.connection.json {
             let mut document = summary(&name, &bundle);
             document["warnings"] = bundle.warnings.iter().cloned().chain(warnings).collect();
@@ -232,11 +232,13 @@ impl Arguments {
         let share = self.canary.map(|weight| format!(" for {weight}% of its requests")).unwrap_or_default();
         output::ok(format_args!("deployed version {} of app {}{share}", bold(&started.version), bold(&name)))?;
         urls.iter().try_for_each(|url| output::line(&output::clean(url)))?;
-        note(&format!("Access: {}.", ingress::describe(ingress.settings, hosts.has_certificate(&name))));
+        let access =
+            hosts.closure(&name).unwrap_or_else(|| ingress::describe(ingress.settings, hosts.has_certificate(&name)));
+        note(&format!("Access: {access}."));
         if self.canary.is_some() {
             note(&format!("End the canary with `whisp action canary promote {name}` or `abort`."));
         }
-        if urls.is_empty() && bundle.has_web() {
+        if hosts.of(&name).next().is_none() && bundle.has_web() {
             note(&format!("The app has no host name; `whisp app host add {name} LABEL` gives it one."));
         }
         hosts.local_note(&name).into_iter().for_each(note);

@@ -66,6 +66,7 @@ use self::{
     target::Target,
     url::WebUrl,
 };
+use super::closed;
 use crate::api::{
     ApiState,
     request::{
@@ -85,7 +86,7 @@ const NOT_READY: &str = "Response not yet ready.";
 /// Handles a web request. `path` is the undecoded path after `/api/v1/web/`.
 ///
 /// The action's response · 200 preflight · 202 still running · 400 bad request, action failure or invalid result ·
-/// 401 `require-whisk-auth` · 403 private provider · 404 missing or not exported · 405 · 406 · 413 · 415 · 429 ·
+/// 401 `require-whisk-auth` · 403 closed, or private provider · 404 missing or not exported · 405 · 406 · 413 · 415 · 429 ·
 /// 500 uncaught exception, and with `web-strict` any failure or invalid result · 503 · 504 still running, with `web-strict`.
 pub async fn answer(
     request: &HttpRequest,
@@ -146,6 +147,9 @@ impl WebCall<'_> {
 
     async fn call(&self, url: &WebUrl<'_>, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let target = Target::find(self.state, &url.action).await?;
+        if self.forwarded.is_none_or(|forwarded| forwarded.is_foreign) {
+            closed::check(self.state, &url.action, &target.action.action.fqn())?;
+        }
         let mut permit = match self.state.invoker.throttle().admit_visitor(&target.owner).await {
             Ok(permit) => permit,
             Err(error) => return self.refused(&target, error.into()),

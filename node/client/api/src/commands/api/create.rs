@@ -14,7 +14,7 @@ use crate::{
     Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route,
     commands::suggest,
     output, protection,
-    swagger::{self, path_parameters},
+    swagger::{self, OWN_URL, OWN_URL_VALUES, path_parameters},
     text,
 };
 
@@ -38,6 +38,9 @@ pub struct Arguments {
     /// How the action's result becomes the response; path parameters need http [default: json, or http for an app or {path+}]
     #[arg(long, value_name = "TYPE", value_parser = ["json", "http", "text", "html", "svg"])]
     response_type: Option<String>,
+    /// Whether a key or token policy leaves the action's own URL and the app's host names open [default: closed]
+    #[arg(long, value_name = "STATE", value_parser = OWN_URL_VALUES)]
+    own_url: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -78,8 +81,16 @@ impl Arguments {
         self.response_type.as_deref().unwrap_or(if path.ends_with("+}") { "http" } else { "json" })
     }
 
+    fn set_own_url(&self, holder: &mut Value) {
+        if let Some(state) = &self.own_url {
+            holder[OWN_URL] = state.as_str().into();
+        }
+    }
+
     fn import(&self, file: &Path) -> Result<(), Error> {
-        let document = read_swagger(file).map_err(|error| error.context("Unable to parse swagger file"))?;
+        let mut document = read_swagger(file).map_err(|error| error.context("Unable to parse swagger file"))?;
+        swagger::restrict_document(&mut document);
+        self.set_own_url(&mut document);
         let client = self.connection.client()?;
         let namespace = client.namespace().map_err(|error| general("Unable to create API", error))?;
         let apidoc = json!({ "namespace": DEFAULT_NAMESPACE, "swagger": document.to_string() });
@@ -132,6 +143,8 @@ impl Arguments {
                 "authkey": client.key(),
             },
         });
+        swagger::restrict_new_api(&mut apidoc);
+        self.set_own_url(&mut apidoc);
         let mut response_type = self.response_type(path);
         match target(&client, action)? {
             Target::WebAction(Some(secret)) => apidoc["action"]["secureKey"] = secret,

@@ -56,6 +56,8 @@ export function OperationDialog({ basePath: given, onClose }: { basePath?: strin
       gatewayPath: path,
       gatewayMethod: method,
       pathParameters: parameters,
+      // A new API takes no cookies from the pages of other origins.
+      'x-whisp-credentials': 'listed-origins',
       // The node requires `authkey` and ignores its value.
       action: { namespace, name, backendMethod: method, backendUrl, authkey: 'unused', secureKey },
     };
