@@ -375,11 +375,6 @@ impl TestNode {
         self.command(&["user", "create", name])
     }
 
-    /// Like [`Self::create_user`], for a user who inherits what a deleted one has left.
-    pub fn create_heir(&self, name: &str) -> String {
-        self.command(&["user", "create", name, "--inherit"])
-    }
-
     /// What `whisp status --json` says.
     pub fn status(&self) -> Value {
         let text = self.command(&["status", "--json"]);

@@ -201,7 +201,7 @@ mod slow {
         Api::new(node.address(), &node.create_user("stranger")).get(&format!("/maps/{id}/results")).expect(404);
 
         node.command(&["user", "delete", "tester"]);
-        let successor = Api::new(node.address(), &node.create_heir("tester"));
+        let successor = Api::new(node.address(), &node.command(&["user", "create", "tester", "--inherit"]));
         std::fs::write(gate, "").unwrap();
         let status = maps::wait_for_end(&successor, &id);
         assert_eq!(status["error"], "The user who started the map was blocked or deleted.");

@@ -223,7 +223,7 @@ fn targets_are_validated_replaced_limited_and_not_inherited() {
     assert_eq!(node.api().get("/notifications").expect(200), json!([]));
 
     node.command(&["user", "delete", "leaver"]);
-    let successor = Api::new(node.address(), &node.create_heir("leaver"));
+    let successor = Api::new(node.address(), &node.command(&["user", "create", "leaver", "--inherit"]));
     assert_eq!(successor.get("/notifications").expect(200), json!([]));
 }
 

@@ -110,7 +110,7 @@ fn a_job_exchanges_its_token_for_a_key_with_a_role() {
 
     let key = key_of(login(&node, json!({ "provider": "ci", "token": valid })));
     node.command(&["user", "delete", "tester"]);
-    node.create_heir("tester");
+    node.command(&["user", "create", "tester", "--inherit"]);
     Api::new(node.address(), &key).get("/packages").expect(401);
     assert!(!node.log().contains(&valid) && !node.log().contains(&key));
 }

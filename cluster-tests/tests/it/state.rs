@@ -158,7 +158,6 @@ fn each_namespace_has_its_own_keys_and_limit_until_it_is_purged() {
 
     node.command(&["user", "delete", "tester"]);
     assert!(String::from_utf8_lossy(&node.try_command(&["user", "create", "tester"]).stderr).contains("1 state key"));
-    node.command(&["user", "delete", "tester"]);
     assert_eq!(node.command(&["user", "purge", "tester", "--yes"]), "Purged tester: 1 state key");
     Api::new(node.address(), &node.create_user("tester")).get(&at("text")).expect(404);
     assert!(other.command(&["state", "get", "second"]).output().unwrap().stdout == binary);

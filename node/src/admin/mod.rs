@@ -7,7 +7,7 @@
 //! | `GET /status` | [`Status`], plus the members `problems`, `preferred_leaders`, `upgrade`, `timers`, `tls`, `token_warning` and `dashboard_url` |
 //! | `GET /overview` | all nodes and Raft groups; see `overview.rs` |
 //! | `GET /metrics` | OpenMetrics text |
-//! | `POST /users/create` [`NewUser`] | [`NamespaceCredentials`], plus `warnings` if it inherits something |
+//! | `POST /users/create?inherit=` [`NewUser`] | [`NamespaceCredentials`], plus `warnings` if it inherits something |
 //! | `POST /users/get` [`GetUser`] | list of [`NamespaceCredentials`] |
 //! | `POST /users/rotate` `RotateKey` | [`NamespaceCredentials`] |
 //! | `POST /users/whois` [`Whois`], `POST /users/list` [`ListUsers`] | [`IdentityEntry`], list of them |
@@ -73,7 +73,7 @@ pub use whisp_admin_api::{
     BackendStatus, BlockUser, CompareReplicas, DeleteUser, DiskStatus, Done, DrainNode, GetUser, ListUsers, NodeInfo,
     NodeState, OfNamespace, Refusal, SessionStatus, SetLimits, Status, TakeBackup, Token, WhichNode, Whois,
 };
-use whisp_admin_api::{CreatedUser, FullStatus, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
+use whisp_admin_api::{CreatedUser, FullStatus, Inheritance, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
 use whisp_entities::auth::{IdentityEntry, NamespaceCredentials, NewUser, Users};
@@ -254,8 +254,8 @@ async fn exposition(request: actix_web::HttpRequest, admin: Data<AdminState>) ->
     (admin.scrape)(&request, &admin.registry)
 }
 
-async fn create(admin: Data<AdminState>, new: Json<NewUser>) -> Answer<CreatedUser> {
-    let warnings = Box::pin(purge::inheritance_warnings(&admin, &new)).await;
+async fn create(admin: Data<AdminState>, new: Json<NewUser>, inheritance: Query<Inheritance>) -> Answer<CreatedUser> {
+    let warnings = Box::pin(purge::next_user::admit(&admin, &new, *inheritance)).await?;
     Ok(Json(CreatedUser { user: admin.users.create(&new).await?, warnings }))
 }
 

@@ -1,4 +1,4 @@
-//! What a namespace leaves behind when it loses its last user: the warning for its next user, and its removal.
+//! What a namespace leaves behind when it loses its last user: its removal, and the check before its next user.
 //!
 //! | request | response |
 //! | --- | --- |
@@ -6,25 +6,23 @@
 //! | `POST /users/purge` [`OfNamespace`] | the [`Leftovers`] after about 10 s of work; repeat while some are removable |
 
 mod containers;
+mod foreign_feeds;
 mod markers;
+pub(super) mod next_user;
 mod nodes;
 mod removal;
 mod survey;
-
-use std::time::Duration;
 
 use actix_web::web::{Data, Json, Query, ReqData, ServiceConfig, get, post};
 use protocol::{EntityName, names::NameError};
 use tokio::runtime::Handle;
 use whisp_admin_api::Leftovers;
 use whisp_cluster::raft::ProposeError;
-use whisp_entities::auth::{NewUser, UserError};
+use whisp_entities::auth::UserError;
 
 use super::{AdminState, Answer, OfNamespace, audit::Caller, error::AdminError};
 
 const SYSTEM_NAMESPACE: &str = "whisk.system";
-/// How long creating a user waits for the namespace's shard, which only the warning needs.
-const SHARD_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config.route("/users/leftovers", get().to(show)).route("/users/purge", post().to(purge));
@@ -79,31 +77,4 @@ async fn require_no_user(admin: &AdminState, namespace: &EntityName) -> Result<(
 
 fn unexpected(reply: &dyn std::fmt::Debug) -> ProposeError {
     ProposeError::Fatal(format!("unexpected reply of the namespace's shard: {reply:?}"))
-}
-
-/// The warnings for `new`, which is not created yet. A failure is a warning too, so that it cannot prevent the creation.
-pub(super) async fn inheritance_warnings(admin: &AdminState, new: &NewUser) -> Vec<String> {
-    // The creation reports an illegal name.
-    let Ok(namespace) = parse_namespace(new.namespace.as_deref().unwrap_or(&new.subject)) else { return Vec::new() };
-    let unchecked = |cause: &dyn std::fmt::Display| {
-        format!("failed to check all that the namespace {namespace} may inherit from an earlier user: {cause}")
-    };
-    let in_meta = async {
-        if namespace.as_str() == SYSTEM_NAMESPACE || admin.users.has_user(&namespace, None).await?.is_some() {
-            return Ok(None);
-        }
-        survey::of_meta(admin, &namespace).await.map(Some)
-    };
-    let mut found = match in_meta.await {
-        Ok(Some(found)) => found,
-        Ok(None) => return Vec::new(),
-        Err(error) => return vec![unchecked(&error)],
-    };
-    let failure = match tokio::time::timeout(SHARD_WAIT, Box::pin(found.add_activity(admin))).await {
-        Ok(outcome) => outcome.err().map(|error| unchecked(&error)),
-        Err(_) => Some(unchecked(&"its records and logs were not read in time")),
-    };
-    let mut warnings = if found.is_inheritance() { found.leftovers.warnings() } else { Vec::new() };
-    warnings.extend(failure);
-    warnings
 }

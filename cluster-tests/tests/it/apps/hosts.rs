@@ -161,7 +161,8 @@ fn a_label_survives_a_restore_and_is_retired_with_its_last_user() {
     node.command(&["user", "block", "colleague"]);
     assert_eq!(servers(), ["nobody", "nobody", "gateway"]);
     node.command(&["user", "delete", "colleague"]);
-    let [successor, stranger] = [node.create_heir("tester"), stranger].map(|key| Api::new(node.address(), &key));
+    let [successor, stranger] =
+        [node.command(&["user", "create", "tester", "--inherit"]), stranger].map(|key| Api::new(node.address(), &key));
     assert_eq!(servers(), ["nobody", "api", "gateway"]);
     assert_eq!(successor.get("/apps/shop").expect(200)["url"], Value::Null);
     for user in [&successor, &stranger] {

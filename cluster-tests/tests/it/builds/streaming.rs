@@ -109,7 +109,7 @@ mod slow {
         let waiting = stream(&node, &running("true"));
 
         node.command(&["user", "delete", "tester"]);
-        let later = Api::new(node.address(), &node.create_heir("tester"));
+        let later = Api::new(node.address(), &node.command(&["user", "create", "tester", "--inherit"]));
         drop(endless);
         let (_, outcome) = finish(waiting);
         assert_eq!(outcome["status"], 409, "{outcome}");

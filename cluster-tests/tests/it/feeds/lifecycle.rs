@@ -182,7 +182,7 @@ fn a_feed_stops_with_its_rules_its_limit_and_its_user() {
     node.command(&["user", "delete", "other"]);
     wait_for_metric(&node, r#"whisp_feeds{source="alarms",state="active"}"#, 1);
     wait_for_metric(&node, r#"whisp_feeds{source="alarms",state="suspended"}"#, 0);
-    let successor = Api::new(node.address(), &node.create_heir("other"));
+    let successor = Api::new(node.address(), &node.command(&["user", "create", "other", "--inherit"]));
     assert_eq!(listed(&successor, ""), [""; 0]);
     assert_stopped(&clock, || successor.all_activations().iter().filter(|one| one["name"] == "theirs").count());
 }

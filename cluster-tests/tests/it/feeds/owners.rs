@@ -108,7 +108,7 @@ mod slow {
     fn the_feeds_of_a_reused_namespace_outlive_their_creator_in_a_restored_cluster() {
         let mut old = TestNode::start(program(), dev_options());
         old.command(&["user", "delete", "tester"]);
-        let key = old.create_heir("tester");
+        let key = old.command(&["user", "create", "tester", "--inherit"]);
         old.use_key(&key);
         create_feeds(&old);
         let second = add_user(&old, "second");

@@ -66,7 +66,7 @@ fn a_domain_serves_only_its_namespaces_apis_and_goes_with_the_last_user() {
     customer.get("//api/tester/shop/books").expect(200);
 
     node.command(&["user", "delete", "colleague"]);
-    let successor = Api::new(node.address(), &node.create_heir("tester"));
+    let successor = Api::new(node.address(), &node.command(&["user", "create", "tester", "--inherit"]));
     assert_eq!(export(&successor, ""), [Value::Null; 0]);
     assert_eq!(node.command(&["domain", "list", "--json"]), "[]");
     customer.get("//api/tester/shop/books").expect(404);

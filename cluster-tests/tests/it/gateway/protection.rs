@@ -82,7 +82,10 @@ fn keys_and_shares_outlast_the_last_operation() {
     println!("the empty API ends with its owner");
     delete(&owner, "&relpath=/items");
     node.command(&["user", "delete", "tester"]);
-    assert_eq!(export(&Api::new(node.address(), &node.create_heir("tester")), ""), [Value::Null; 0]);
+    assert_eq!(
+        export(&Api::new(node.address(), &node.command(&["user", "create", "tester", "--inherit"])), ""),
+        [Value::Null; 0]
+    );
 }
 
 #[test]

@@ -262,7 +262,7 @@ fn waiting_calls_follow_an_update_and_end_with_their_action_or_user() {
     steps.release("leaver");
     node.command(&["user", "purge", "purged", "--yes"]);
     for name in ["leaver", "purged"] {
-        let successor = Api::new(node.address(), &node.create_heir(name));
+        let successor = Api::new(node.address(), &node.command(&["user", "create", name, "--inherit"]));
         steps.put(&successor, name, SMALL);
         with_key(&successor, "k").invoke(name, &json!({})).expect(200);
         assert_eq!(steps.starts(name).len(), 2, "{name}");

@@ -64,7 +64,7 @@ fn a_redrive_uses_the_callers_key_only_if_the_original_is_gone() {
     assert_eq!(result(&api.record(&redrive(&colleague, &early), TIMEOUT)), json!({ "n": 1, "key": node.key() }));
 
     node.command(&["user", "delete", "tester"]);
-    let key = node.create_heir("tester");
+    let key = node.command(&["user", "create", "tester", "--inherit"]);
     let api = Api::new(node.address(), &key);
     let letters = api.get("/dead-letters").expect(200);
     assert_eq!(letters.as_array().unwrap().len(), 3);

@@ -44,19 +44,11 @@ impl Leftovers {
             .then(|| format!("{}, and may still hold logs, records or usage of {}", nodes.join(", "), self.namespace))
     }
 
-    /// What the namespace's next user is told.
-    pub fn warnings(&self) -> Vec<String> {
-        let namespace = &self.namespace;
-        let removable = (!self.removable.is_empty()).then(|| {
-            format!(
-                "the namespace {namespace} inherits from an earlier user: {}. To start without them, delete the new \
-                 user, run `whisp user purge {namespace}`, and create the user again",
-                self.removable_text()
-            )
-        });
-        let kept = (!self.kept.is_empty())
-            .then(|| format!("the namespace {namespace} also has: {}", self.kept_lines().join("; ")));
-        removable.into_iter().chain(kept).chain(self.missing_nodes_text()).collect()
+    /// All that is left, whether or not a purge removes it. `None` if there is nothing.
+    pub fn inheritance_text(&self) -> Option<String> {
+        let removable = (!self.removable.is_empty()).then(|| self.removable_text());
+        let parts: Vec<String> = removable.into_iter().chain(self.kept_lines()).collect();
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 }
 

@@ -74,6 +74,8 @@ pub use self::{
     pools::{ActionReport, PoolReport, PrewarmReport},
     status::{BackendStatus, DiskStatus, GroupReport, SessionStatus, Status, TimerReport},
     tls::{CertificateReport, CertificateSource, CertificateStatus},
-    users::{BlockUser, DeleteUser, GetUser, IdentityEntry, ListUsers, NamespaceCredentials, NewUser, Whois},
+    users::{
+        BlockUser, DeleteUser, GetUser, IdentityEntry, Inheritance, ListUsers, NamespaceCredentials, NewUser, Whois,
+    },
     verify::{CompareReplicas, Compared, Replica, Verdict},
 };

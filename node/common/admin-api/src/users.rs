@@ -19,6 +19,14 @@ pub struct NewUser {
     pub revoke: bool,
 }
 
+/// The query of `POST /users/create`.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+pub struct Inheritance {
+    /// Whether the user may get what deleted users have left in the namespace.
+    pub inherit: bool,
+}
+
 /// The credentials of one namespace of a subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceCredentials {

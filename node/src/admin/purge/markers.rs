@@ -14,28 +14,46 @@ use protocol::{
     level::FeatureLevel,
     purge::PurgeMarker,
 };
+use raft_store::MetaReader;
 use tokio::runtime::Handle;
 use whisp_base::{
     background::{Controller, PassError, loops::PURGES},
     task,
 };
-use whisp_entities::auth::Generation;
+use whisp_entities::{EntityError, auth::Generation};
 use whisp_invoke::NodePurges;
 
-use super::{nodes, require_no_user};
+use super::{foreign_feeds, nodes, require_no_user, survey};
 use crate::admin::{AdminState, error::AdminError};
 
-/// Marks the generations before the current one as purged. Does nothing below feature level 7.
+/// Marks the generations before the current one as purged, which also ends other namespaces' references to the name.
+/// There is no marker below feature level 7.
 pub(super) async fn write(admin: &AdminState, namespace: &EntityName) -> Result<(), AdminError> {
     let (groups, purges) = (&admin.nodes.groups, NodePurges(&admin.nodes.invoker));
     require_no_user(admin, namespace).await?;
+    foreign_feeds::detach(admin, namespace).await?;
     let generation = purges.generations().current(namespace).number;
-    if groups.has_level(FeatureLevel::V7) && purges.generations().oldest(namespace).number < generation {
+    let written_at = survey::read(admin, namespace, revision).await?;
+    if groups.has_level(FeatureLevel::V7) && !is_current(written_at, generation) {
         // A user that is created meanwhile belongs to this generation, and so loses nothing.
-        let is_current = UserDeletion::unchanged(&UserDeletion::last_user_key(namespace), Some(Revision(generation)));
-        groups.write_if(vec![is_current], vec![PurgeMarker { generation }.put(namespace.as_str())]).await?;
+        let deleted_at = (generation > 0).then_some(Revision(generation));
+        let conditions = vec![
+            UserDeletion::unchanged(&UserDeletion::last_user_key(namespace), deleted_at),
+            PurgeMarker::unchanged(namespace.as_str(), written_at),
+        ];
+        groups.write_if(conditions, vec![PurgeMarker { generation }.put(namespace.as_str())]).await?;
     }
     Ok(())
+}
+
+/// The revision of the namespace's marker, if it has one.
+pub(super) fn revision(meta: &MetaReader, namespace: &EntityName) -> Result<Option<Revision>, EntityError> {
+    Ok(meta.get(&PurgeMarker::meta_key(namespace.as_str()))?.map(|marker| marker.revision))
+}
+
+/// Whether the marker with the revision `written_at` is newer than the deletion that began `generation`.
+pub(super) fn is_current(written_at: Option<Revision>, generation: u64) -> bool {
+    written_at.is_some_and(|written_at| written_at.0 > generation)
 }
 
 /// Acts on the markers until the node stops.

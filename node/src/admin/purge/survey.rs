@@ -6,8 +6,9 @@ use protocol::{
     EntityName,
     cancel::ActiveQuery,
     command::MetaKey,
-    document::Table,
+    document::{Document, Table},
     entity::Collection,
+    identity::UserDeletion,
     level::{Feature, FeatureLevel},
     peer::leader::{Found, Query, Which},
     purge::Remainder,
@@ -22,7 +23,7 @@ use whisp_gateway::{domains, hosts};
 use whisp_invoke::{DelayedCalls, MemberAnswer, activations::query::Activations};
 
 use super::{
-    containers,
+    containers, markers,
     nodes::{self, Counts, Step},
     unexpected,
 };
@@ -53,11 +54,14 @@ const DEPENDENT_TABLES: [(Table, &str); 3] =
 
 const LIMITS: &str = "limit_settings";
 const QUOTAS: &str = "quota_settings";
+const DELETED_FEEDS: &str = "deleted_feeds";
 
 pub(super) struct Survey {
-    pub leftovers: Leftovers,
+    leftovers: Leftovers,
     /// Whether the deletion of a user was noted, as it is from feature level 3.
-    had_user: bool,
+    pub had_user: bool,
+    /// Whether a purge has written its marker since the namespace lost its last user.
+    pub is_purged: bool,
 }
 
 pub(super) async fn everything(admin: &AdminState, namespace: &EntityName) -> Result<Leftovers, AdminError> {
@@ -65,9 +69,6 @@ pub(super) async fn everything(admin: &AdminState, namespace: &EntityName) -> Re
     // They are counted before the flush, so that it includes whatever the ended ones have added.
     let containers = survey.answers(Box::pin(containers::count(admin, namespace)).await?);
     survey.removable("containers", containers.iter().sum());
-    if admin.nodes.groups.has_level(FeatureLevel::V3) {
-        Box::pin(survey.ask_nodes(admin, Step::Flush)).await?;
-    }
     Box::pin(survey.add_activity(admin)).await?;
     Ok(survey.leftovers)
 }
@@ -138,7 +139,10 @@ impl Survey {
             kept: Vec::new(),
             missing_nodes: Default::default(),
         };
-        let mut survey = Self { leftovers, had_user: count(Table::DELETED_USERS)? > 0 };
+        let deletion = meta.get(&UserDeletion::meta_key(&UserDeletion::last_user_key(namespace)))?;
+        let generation = deletion.map_or(0, |deletion| deletion.revision.0);
+        let is_purged = markers::is_current(markers::revision(meta, namespace)?, generation);
+        let mut survey = Self { leftovers, had_user: count(Table::DELETED_USERS)? > 0, is_purged };
         for (collection, kind) in COLLECTIONS {
             survey.removable(kind, meta.count(namespace, collection, None)?);
         }
@@ -150,12 +154,27 @@ impl Survey {
         }
         survey.removable("team_settings", meta.get(&team)?.is_some().into());
         let expires = "being released at the source, which is retried for up to 7 days";
-        survey.kept("deleted_feeds", Some(count(Table::FEED_RELEASES)?), expires);
+        survey.kept(DELETED_FEEDS, Some(count(Table::FEED_RELEASES)?), expires);
         Ok(survey)
     }
 
-    /// Adds what the namespace's shard and the nodes hold. After a failure, what was found so far stays.
+    /// Adds what the namespace's shard and the nodes hold.
     pub async fn add_activity(&mut self, admin: &AdminState) -> Result<(), ProposeError> {
+        if admin.nodes.groups.has_level(FeatureLevel::V3) {
+            Box::pin(self.ask_nodes(admin, Step::Flush)).await?;
+        }
+        Box::pin(self.add_shard(admin)).await?;
+        // Apps and the notes of deleted users came with the same feature level.
+        if self.had_user {
+            let counts = self.ask_nodes(admin, Step::Count).await?;
+            self.removable("app_logs", counts.iter().map(|counts| counts.logs as u64).sum());
+            self.removable("app_statistics", counts.iter().map(|counts| counts.statistics as u64).sum());
+        }
+        Ok(())
+    }
+
+    /// Adds what the namespace's shard holds. After a failure, what was found so far stays.
+    pub async fn add_shard(&mut self, admin: &AdminState) -> Result<(), ProposeError> {
         let (groups, invoker, namespace) =
             (&admin.nodes.groups, &admin.nodes.invoker, self.leftovers.namespace.clone());
         let activations = Activations::new(groups.clone());
@@ -179,12 +198,6 @@ impl Survey {
         self.removable("usage_days", remainder.usage_days);
         self.removable("gateway_usage_days", remainder.api_usage_days);
         self.removable("idempotency_keys", remainder.idempotency_keys);
-        // Apps and the notes of deleted users came with the same feature level.
-        if self.had_user {
-            let counts = self.ask_nodes(admin, Step::Count).await?;
-            self.removable("app_logs", counts.iter().map(|counts| counts.logs as u64).sum());
-            self.removable("app_statistics", counts.iter().map(|counts| counts.statistics as u64).sum());
-        }
         Ok(())
     }
 
@@ -224,10 +237,14 @@ impl Survey {
         answers
     }
 
-    /// False if there is only what an operator may have prepared for the namespace's first user.
-    pub fn is_inheritance(&self) -> bool {
-        let Leftovers { removable, kept, .. } = &self.leftovers;
-        self.had_user || !kept.is_empty() || removable.keys().any(|kind| kind != LIMITS && kind != QUOTAS)
+    /// What the namespace's next user would get from an earlier one.
+    pub fn into_inheritance(mut self) -> Leftovers {
+        self.leftovers.kept.retain(|kept| kept.kind != DELETED_FEEDS);
+        if !self.had_user || self.is_purged {
+            // An operator has prepared them for the next user.
+            self.leftovers.removable.retain(|kind, _| kind != LIMITS && kind != QUOTAS);
+        }
+        self.leftovers
     }
 
     fn removable(&mut self, kind: &str, count: u64) {
