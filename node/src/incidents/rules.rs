@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
     command::MetaKey,
-    entity::{Collection, RuleStatus},
+    entity::{Collection, RuleLink, RuleStatus},
     incident::{Finding, IncidentKey, IncidentKind},
     messages,
 };
@@ -71,19 +71,16 @@ pub(super) async fn assess(entities: &Entities, name: FullyQualifiedName) -> Res
         Ok(_) | Err(EntityError::Refused(..)) => return Ok(Finding::Dismissed),
         Err(error) => return Err(error),
     };
-    let Some(fault) = fault(entities, &rule.namespace, &rule.action).await? else { return Ok(Finding::Healthy) };
+    let link = RuleLink { rule: rule.fqn(), action: rule.action.clone(), status: RuleStatus::Active };
+    let Some(fault) = fault(entities, &rule.namespace, &link).await? else { return Ok(Finding::Healthy) };
     let (trigger, action) = (rule.trigger.name, rule.action);
     let message = format!("The action /{action} {fault} The rule drops the events of the trigger {trigger}.");
     Ok(Finding::Down { message, count: 1 })
 }
 
-/// Why a fire would not invoke the action `name`, as the rest of a sentence about it.
-async fn fault(
-    entities: &Entities,
-    caller: &EntityName,
-    name: &FullyQualifiedName,
-) -> Result<Option<String>, EntityError> {
-    let action = match entities.resolve(caller, name).await {
+/// Why a fire would not invoke the action of `link`, as the rest of a sentence about it.
+async fn fault(entities: &Entities, caller: &EntityName, link: &RuleLink) -> Result<Option<String>, EntityError> {
+    let action = match entities.resolve_link(caller, link).await {
         Err(EntityError::Refused(ErrorCode::Forbidden, _)) => return Ok(Some("is no longer shared.".to_owned())),
         Err(EntityError::Refused(..)) => return Ok(Some("does not exist.".to_owned())),
         action => action?,

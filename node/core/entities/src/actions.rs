@@ -22,7 +22,7 @@ use protocol::{
     annotations::SECRETS,
     built::BuildRecord,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
-    entity::{Action, Collection, Entity, Parameters},
+    entity::{Action, Collection, Entity, Exec, Parameters},
     level::Feature,
     limits::EffectiveLimits,
     messages,
@@ -39,7 +39,7 @@ use super::{
     lists::Page,
     precondition::{self, IfMatch},
     reach::{Reached, reach},
-    resolve::{entity_with_code, stored_action},
+    resolve::{entity_with_code, reference::Reference, stored_action},
     rollouts::Delivery,
     transactions::{lost_race, retry_lost_races},
     uploads::versions::split_layer,
@@ -212,6 +212,13 @@ impl Entities {
         }
         if let Some(components) = put.components() {
             self.check_sequence(&name, components).await?;
+        }
+        if let (None, Some((revision, Action { exec: Exec::Sequence { components }, .. }))) =
+            (&put.content.exec, &replaced.known)
+        {
+            for kept in components {
+                Reference { name: kept, user: &name.path.namespace, written_at: *revision }.check(self).await?;
+            }
         }
         let package = name.package();
         let replaced_build =

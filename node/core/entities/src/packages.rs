@@ -19,6 +19,7 @@ use super::{
     lists::Page,
     precondition::{self, IfMatch},
     reach::{Reached, Unreachable, reach},
+    resolve::reference::Reference,
 };
 
 /// The one name that no package may have: it stands for "no package" in paths of web actions.
@@ -28,7 +29,8 @@ const RESERVED: &str = "default";
 #[derive(Debug, Clone)]
 pub struct PackageWithContents {
     pub package: Package,
-    /// The provider's parameters, overridden by the binding's. Another namespace's encrypted ones are left out.
+    /// The provider's parameters, overridden by the binding's. Another namespace's variables and encrypted ones are left
+    /// out.
     pub parameters: Parameters,
     /// The provider's actions.
     pub actions: Vec<FullyQualifiedName>,
@@ -87,6 +89,9 @@ impl Entities {
                 Some(_) => return Err(EntityError::conflict(messages::WRONG_COLLECTION)),
             };
             precondition::check(if_match, known.as_ref().map(|(_, it)| (it.version, it.updated_ms)))?;
+            if let (None, Some((revision, Package { binding: Some(kept), .. }))) = (&binding, &known) {
+                Reference { name: &kept.fqn(), user: &name.path.namespace, written_at: *revision }.check_in(source)?;
+            }
             let planned = plan_put(name, body, binding, known, &entities.0.keyring, clock::unix_ms())?;
             // The error for converting a package into a binding takes precedence.
             if to_binding { Err(EntityError::bad_request(messages::BINDING_TO_BINDING)) } else { Ok(planned) }

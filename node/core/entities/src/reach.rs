@@ -1,17 +1,16 @@
 //! Package access control. A package is readable by its owner, and by everyone if published. A binding is readable only
 //! by its owner, and only while its provider is readable.
 
-use std::collections::HashSet;
-
 use protocol::{
-    EntityName, ErrorCode, FullyQualifiedName, Revision, annotations,
-    document::Document,
+    EntityName, ErrorCode, FullyQualifiedName, annotations,
     entity::{Entity, Package, Parameters},
     messages,
-    purge::PurgeMarker,
 };
 
-use super::{EntityError, Source};
+use super::{
+    EntityError, Source,
+    resolve::{reference::Reference, sharing::is_private},
+};
 
 /// A readable package or binding, with its provider.
 #[derive(Debug, Clone)]
@@ -54,21 +53,13 @@ impl Reached {
         }
     }
 
-    /// [`Self::parameters`] without the encrypted ones of another namespace than `caller`, whose ciphertext `caller`
-    /// could store on an action of its own to have it decrypted. They are left out rather than masked, so that a
-    /// binding which is read and written back does not override them.
+    /// [`Self::parameters`] without the [private](is_private) ones of another namespace than `caller`.
     pub fn parameters_shown_to(&self, caller: &EntityName) -> Parameters {
         let mut shown = self.home().parameters.clone();
         if self.home().namespace != *caller {
-            shown.0.retain(|parameter| parameter.encryption.is_none());
+            shown.0.retain(|parameter| !is_private(parameter));
         }
         if self.provider.is_some() { shown.overlaid_by(&self.package.parameters) } else { shown }
-    }
-
-    /// The keys of the binding's own encrypted parameters. Empty for a package.
-    pub fn encrypted_binding_keys(&self) -> HashSet<String> {
-        let own = self.provider.iter().flat_map(|_| &self.package.parameters.0);
-        own.filter(|parameter| parameter.encryption.is_some()).map(|parameter| parameter.key.to_string()).collect()
     }
 
     /// The binding, if it is one.
@@ -102,13 +93,15 @@ pub(super) fn reach(
         (Some(_), true) => return Err(Unreachable::NotAPackage),
         (None, true) => return Err(Unreachable::Missing),
     };
+    if let Some(binding) = &package.binding {
+        match (Reference { name: &binding.fqn(), user: caller, written_at: revision }).check_in(source) {
+            Err(EntityError::Refused(..)) => return Err(Unreachable::Forbidden),
+            checked => checked?,
+        }
+    }
     let provider = match &package.binding {
         None => None,
         Some(binding) if binding.fqn() == *name => return Err(Unreachable::Circular),
-        // The name may belong to somebody else by now, who must not get the binding's parameters.
-        Some(binding) if binding.namespace != *caller && was_purged_since(source, &binding.namespace, revision)? => {
-            return Err(Unreachable::Forbidden);
-        }
         // Follow only one level. A provider that was recreated as a binding counts as missing, because following it
         // could loop.
         Some(binding) => match (source.entity(&binding.fqn())?, binding.namespace == *caller) {
@@ -120,12 +113,6 @@ pub(super) fn reach(
         },
     };
     Ok(Reached { package, provider })
-}
-
-/// Whether `namespace` was purged after `revision`. Purges are known from feature level 7.
-fn was_purged_since(source: &impl Source, namespace: &EntityName, revision: Revision) -> Result<bool, EntityError> {
-    let marker = source.stored(&PurgeMarker::meta_key(namespace.as_str()))?;
-    Ok(marker.is_some_and(|marker| revision < marker.revision))
 }
 
 impl Unreachable {

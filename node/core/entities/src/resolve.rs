@@ -1,14 +1,18 @@
 //! From the name in a request to the action that runs: binding, package, action.
 
-use std::{collections::HashSet, sync::Arc};
+pub mod reference;
+pub(crate) mod sharing;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::{
     EntityName, EntityPath, ErrorCode, FullyQualifiedName, Revision,
-    entity::{Action, Entity, Parameters},
+    entity::{Action, Entity, Parameters, RuleLink},
     messages,
 };
 
+use self::sharing::Sharing;
 use super::{
     Entities, EntityError, Source,
     cache::ReadCache,
@@ -69,6 +73,19 @@ impl Entities {
             Ok(resolved.action)
         })
         .await
+    }
+
+    /// [`Self::resolve`] for the action of a rule of `caller`.
+    ///
+    /// # Errors
+    /// Also 403 if the action's namespace was purged after the rule was written.
+    pub async fn resolve_link(&self, caller: &EntityName, link: &RuleLink) -> Result<Arc<ResolvedAction>, EntityError> {
+        let action = self.resolve(caller, &link.action).await?;
+        if action.sharing.purged_at.is_some() && link.action.path.namespace != *caller {
+            let link = link.clone();
+            self.reading(move |entities| reference::check_rule(&entities.0.meta, &link)).await?;
+        }
+        Ok(action)
     }
 
     /// Whether `name` is an action that [`Self::resolve`] finds without reading the store.
@@ -159,7 +176,7 @@ pub(super) struct Location {
     /// The entities that the resolution depends on.
     pub made_of: Vec<FullyQualifiedName>,
     inherited: Option<Parameters>,
-    encrypted_binding_keys: HashSet<String>,
+    sharing: Sharing,
     binding: Option<FullyQualifiedName>,
     binding_provides_state: Option<bool>,
     is_shared: bool,
@@ -167,13 +184,10 @@ pub(super) struct Location {
 
 impl Location {
     pub fn resolved(&self, action: Action, revision: Revision, code: Option<Bytes>, role: Role) -> ResolvedAction {
-        let mut encrypted_binding_keys = self.encrypted_binding_keys.clone();
-        for overriding in &action.parameters.0 {
-            encrypted_binding_keys.remove(&*overriding.key);
-        }
+        let sharing = self.sharing.for_action(&action);
         let mut resolved = ResolvedAction::new(action, revision, code, self.inherited.as_ref(), self.binding.clone());
         resolved.bind_state(self.binding_provides_state);
-        ResolvedAction { role, encrypted_binding_keys, ..resolved }
+        ResolvedAction { role, sharing, ..resolved }
     }
 }
 
@@ -199,10 +213,12 @@ pub(super) fn locate(
     made_of.push(home.clone());
     let inherited = reached.as_ref().map(|reached| reached.parameters());
     let binding = reached.as_ref().and_then(|reached| reached.binding());
-    let encrypted_binding_keys = reached.as_ref().map(|reached| reached.encrypted_binding_keys()).unwrap_or_default();
     let binding_provides_state = reached.as_ref().and_then(|reached| reached.binding_provides_state());
-    let is_shared = reached.is_some_and(|reached| reached.is_shared());
-    Ok(Location { home, made_of, inherited, encrypted_binding_keys, binding, binding_provides_state, is_shared })
+    let is_shared = reached.as_ref().is_some_and(|reached| reached.is_shared());
+    // A purge deletes the package before it writes its marker, so the result need not depend on the marker.
+    let purged_at = if is_shared { reference::purged_at(source, &name.path.namespace)? } else { None };
+    let sharing = reached.map(|reached| Sharing::of(&reached, purged_at)).unwrap_or_default();
+    Ok(Location { home, made_of, inherited, sharing, binding, binding_provides_state, is_shared })
 }
 
 /// The current version of the action stored as `name`, with its inline code.

@@ -1,7 +1,7 @@
 //! A resolved action, with the parameters of its package and binding merged in.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -24,6 +24,7 @@ use whisp_public_api::settings::PROTECT_PARAMETERS;
 use super::{
     environment_hash,
     requirements::NodeRequirements,
+    resolve::sharing::Sharing,
     secrets::ActionSecrets,
     versions::{AssetSource, Role},
 };
@@ -46,8 +47,7 @@ pub struct ResolvedAction {
     pub environment: u64,
     /// Whether any parameter is encrypted.
     pub(super) has_locked: bool,
-    /// The keys in `parameters` whose encrypted value is the binding's, and not the provider's.
-    pub(super) encrypted_binding_keys: HashSet<String>,
+    pub(super) sharing: Sharing,
     /// The index of each key in `parameters`.
     pub(super) places: HashMap<String, usize>,
     /// Annotation `provide-api-key` is truthy or absent.
@@ -207,7 +207,7 @@ impl ResolvedAction {
             role: Role::default(),
             is_in_rollout: false,
             asset_sources: Vec::new(),
-            encrypted_binding_keys: HashSet::new(),
+            sharing: Sharing::default(),
             revision,
             inline_code,
             binding,
@@ -276,17 +276,6 @@ impl ResolvedAction {
     #[doc(hidden)]
     pub fn gets_state_of(&self, caller: &EntityName) -> bool {
         self.state_namespace.as_ref() == Some(caller)
-    }
-
-    /// `parameters` as `caller`, who resolved the action, may read them: without another namespace's encrypted ones,
-    /// whose ciphertext `caller` could store on an action of its own to have it decrypted.
-    #[doc(hidden)]
-    pub fn parameters_shown_to(&self, caller: &EntityName) -> Parameters {
-        let mut shown = self.parameters.clone();
-        if self.action.path.namespace != *caller {
-            shown.0.retain(|entry| entry.encryption.is_none() || self.encrypted_binding_keys.contains(&*entry.key));
-        }
-        shown
     }
 
     /// Bytes it takes in memory, roughly.

@@ -9,7 +9,9 @@ use protocol::{
 };
 use whisp_base::clock;
 
-use super::{DiskUse, Entities, EntityError, Source, references, transactions::unchanged};
+use super::{
+    DiskUse, Entities, EntityError, Source, references, resolve::reference::Reference, transactions::unchanged,
+};
 
 impl Entities {
     /// The rule `name` and its status.
@@ -62,6 +64,9 @@ impl Entities {
             }
             Some((revision, stored)) if overwrite => {
                 txn.conditions.push(unchanged(name, Some(revision)));
+                if body.action.is_none() {
+                    Reference { name: &stored.action, user: caller, written_at: revision }.check_in(source)?;
+                }
                 let old_trigger = read_trigger(source, &stored.trigger)?;
                 let status = status(old_trigger.as_ref(), name);
                 let rule = updated(stored, body);

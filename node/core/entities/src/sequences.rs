@@ -67,17 +67,18 @@ impl Entities {
     /// no error here: it fails the activation.
     ///
     /// # Errors
-    /// As [`references::check_access`].
+    /// As [`references::check_access`] and [`ResolvedAction::check_reference`].
     #[doc(hidden)]
     pub async fn check_invocation(&self, caller: &EntityName, action: &ResolvedAction) -> Result<(), EntityError> {
         let Exec::Sequence { components } = &action.action.exec else { return Ok(()) };
         for component in components {
             // Resolving is cached, so only a failure reads the store.
-            if self.resolve(caller, component).await.is_err() {
+            let Ok(resolved) = self.resolve(caller, component).await else {
                 let (caller, components) = (caller.clone(), components.clone());
                 let check = move |entities: &Self| references::check_access(&entities.0.meta, &caller, &components);
                 return self.reading(check).await;
-            }
+            };
+            resolved.check_reference(caller, component, action.revision)?;
         }
         Ok(())
     }

@@ -228,11 +228,14 @@ async fn resolve(
     name: &FullyQualifiedName,
 ) -> Result<Arc<ResolvedAction>, EntityError> {
     let record = &flow.top.record;
-    if !awaits_conductor(flow) {
-        return entities.resolve(&record.namespace, name).await.map(ResolvedAction::routed);
-    }
-    let conductor = entities.resolve_conductor(&record.namespace, name, record).await?;
-    if conductor.action_type == ActionType::Sequence { Err(EntityError::missing()) } else { Ok(conductor) }
+    let action = if awaits_conductor(flow) {
+        let conductor = entities.resolve_conductor(&record.namespace, name, record).await?;
+        Some(conductor).filter(|it| it.action_type != ActionType::Sequence).ok_or_else(EntityError::missing)?
+    } else {
+        entities.resolve(&record.namespace, name).await?.routed()
+    };
+    action.check_reference(&record.namespace, name, frame::written_at(&flow.top))?;
+    Ok(action)
 }
 
 /// What the innermost frame of `flow` gets in place of the result of `name`, which it cannot resolve.

@@ -358,7 +358,9 @@ async fn attempt(
         Err(error) => return unreadable(work, &error, times),
     };
 
-    if let Err(cause) = action.check_secrets(&work.init_env) {
+    if let Err(cause) =
+        action.check_secrets(&work.init_env).and_then(|()| action.check_variables(&work.namespace, &work.init_env))
+    {
         return refused(&cause, times);
     }
     if !lease.initialized {

@@ -1,6 +1,6 @@
 //! Creates, reads and deletes APIs. A change is one conditional write, which is planned again after a conflict.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use protocol::{
     EntityName,
@@ -8,6 +8,7 @@ use protocol::{
     document::Document,
     identity::Identity,
     level::{Feature, FeatureLevel},
+    purge::PurgeMarker,
 };
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
@@ -146,6 +147,7 @@ impl Gateway {
                 }
             };
             edit::add(&mut swagger, &endpoint);
+            apis.check_kept_targets(gateway, &base_path, &swagger)?;
             let (txn, of_addresses) = apis.put(gateway, &swagger)?;
             let definitions =
                 apis.definition(gateway, &base_path).zip(Definition::compile(&swagger, &apis.namespace).ok());
@@ -300,6 +302,32 @@ impl StoredApis {
         Definition::compile(&stored.value.swagger(key, &gateway.0.key).ok()?, &self.namespace).ok()
     }
 
+    /// Refuses the `edited` document if it keeps a route into a namespace that was purged after the API was written.
+    /// Such a route is dead only because the API is older than the purge, so the edit would lead it to the next user.
+    fn check_kept_targets(&self, gateway: &Gateway, base_path: &str, edited: &Value) -> Result<(), GatewayError> {
+        let Some((_, stored)) = self.entries.iter().find(|(key, _)| split_key(key).1 == base_path) else {
+            return Ok(());
+        };
+        let targets = |definition: Option<Definition>| -> BTreeSet<EntityName> {
+            let operations = definition.iter().flat_map(|definition| definition.operations.iter());
+            let namespaces =
+                operations.filter_map(|operation| Some(&operation.backend.as_ref()?.action.path.namespace));
+            namespaces.filter(|namespace| **namespace != self.namespace).cloned().collect()
+        };
+        for namespace in &targets(Definition::compile(edited, &self.namespace).ok()) {
+            let marker = gateway.0.groups.document::<PurgeMarker>(namespace.as_str())?;
+            if marker.is_some_and(|marker| stored.revision < marker.revision)
+                && targets(self.definition(gateway, base_path)).contains(namespace)
+            {
+                return Err(GatewayError::Refused(format!(
+                    "The API has a route into the namespace '{namespace}', which was purged and may belong to somebody \
+                     else now. Replace the API's whole document, or delete the API."
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Validates `swagger` and stores it under its base path. Also returns the warnings about addresses that close or open.
     fn put(&self, gateway: &Gateway, swagger: &Value) -> Result<(MetaTxn, Vec<String>), GatewayError> {
         let (json, after) = storable(swagger, &self.namespace)?;
@@ -351,6 +379,7 @@ impl StoredApis {
         let before = stored.value.swagger(key, &gateway.0.key)?;
         let mut after = before.clone();
         edit::remove(&mut after, path, method)?;
+        self.check_kept_targets(gateway, split_key(key).1, &after)?;
         let mut warnings = Vec::new();
         // Only an API with a key policy can gain a key or a share, so none can appear in an API that is deleted here.
         let (txn, of_addresses) = if protection::has_operations(&after) {

@@ -34,7 +34,7 @@ pub struct Api {
     pub namespace: EntityName,
     pub updated_ms: u64,
     pub definition: Definition,
-    pub(crate) revision: Revision,
+    pub revision: Revision,
 }
 
 /// The API that a request belongs to.

@@ -127,7 +127,7 @@ fn is_hidden_from_binding(action: &ResolvedAction, credential: &Parameter) -> bo
     let provider = &action.action.path.namespace;
     action.binding.as_ref().is_some_and(|binding| binding.path.namespace != *provider)
         && credential.encryption.is_some()
-        && !action.encrypted_binding_keys.contains(&*credential.key)
+        && !action.sharing.binding_keys.contains(&*credential.key)
 }
 
 fn refusal(cause: impl ToString) -> EntityError {

@@ -15,6 +15,7 @@ use protocol::{
     Activation, EntityName, FullyQualifiedName, RawJson, Revision,
     command::{AcceptedWork, MetaKey},
     entity::{Parameter, history::VersionId},
+    envelope::UNRESOLVED,
     level::Feature,
 };
 use raft_store::mistakes::{self, Regression};
@@ -178,7 +179,11 @@ impl Entities {
             return Box::pin(self.pinned_action(caller, &work.action, binding, work.revision.unpinned())).await;
         }
         let action = self.action_at(caller, &work.action, binding, None).await?;
-        Ok(action.map(|action| action.or_stable(|action| action.revision == work.revision)))
+        // The flow of an unresolved step checks its name.
+        let is_meant = |action: &Arc<ResolvedAction>| {
+            work.revision == UNRESOLVED || action.check_reference(caller, &work.action, work.revision).is_ok()
+        };
+        Ok(action.filter(is_meant).map(|action| action.or_stable(|action| action.revision == work.revision)))
     }
 
     /// Exactly `revision` of the action `provider`. Another namespace gets it only while it is in service.

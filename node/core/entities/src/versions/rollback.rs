@@ -17,6 +17,7 @@ use super::{Selector, Versions, canary::running, checks::Access, index::archived
 use crate::{
     DiskUse, Entities, EntityError,
     actions::{PlannedCode, plan_write},
+    resolve::reference,
     rollouts::{Delivery, Operation, Provenance, Rollout, RolloutRequest, is_app, machine::RolloutState},
     sequences::Missing,
 };
@@ -86,6 +87,7 @@ impl Entities {
     ) -> Result<(Action, Option<Bytes>), EntityError> {
         let target = request.to.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
         let (earlier, code) = archived(&self.0.meta, &versions.current.fqn(), target)?;
+        reference::check_components(&self.0.meta, &earlier, target.revision)?;
         if versions.edit.history.canary.is_none_or(|canary| canary.stable != target) {
             self.check_servable(&earlier)?;
             let widened = Access::of(&earlier).wider_than(&Access::of(&versions.current));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::{
-    Activation, ActivationStatus, RawJson,
+    Activation, ActivationStatus, FullyQualifiedName, RawJson, Revision,
     activation::Response,
     annotations::{FEED, is_feed},
     command::AcceptedWork,
@@ -20,6 +20,9 @@ use whisp_entities::{
 
 use super::{outside, passed_error};
 use crate::{activations::record::caused_by, job::failure, web};
+
+/// Holds the revision of a frame's action while it runs, if that can name another namespace.
+const WRITTEN_AT: &str = "writtenAt";
 
 /// The frame of `work`, an invocation of the sequence or conductor `action`.
 pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
@@ -38,6 +41,10 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
     // The steps inherit the policy from here.
     if retry_policy::of(&stored.annotations).is_some() {
         annotations.extend(stored.annotations.0.iter().find(|entry| entry.key == retry_policy::ANNOTATION).cloned());
+    }
+    let is_foreign = |name: &FullyQualifiedName| name.path.namespace != work.namespace;
+    if !matches!(&stored.exec, Exec::Sequence { components } if !components.iter().any(is_foreign)) {
+        annotations.push(Parameter::new(WRITTEN_AT, action.revision.unpinned().0));
     }
     let progress = match &stored.exec {
         Exec::Sequence { components } => Progress::Sequence { remaining: components.iter().rev().cloned().collect() },
@@ -69,11 +76,17 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
     Frame { record, limits: stored.limits, max_memory_mb: None, components: 0, progress }
 }
 
+/// When the names that `frame` calls were written. A frame of release 0.7.0 does not say, and counts as older than any purge.
+pub(super) fn written_at(frame: &Frame) -> Revision {
+    Revision(frame.record.annotations.get(WRITTEN_AT).and_then(|index| index.read().ok()).unwrap_or(0))
+}
+
 /// The record of `frame`, which ends with `response`.
 pub(super) fn close(frame: Frame, response: Response) -> Activation {
     let mut record = frame.record;
     record.annotations.remove(outside::ANNOTATION);
     record.annotations.remove(passed_error::ANNOTATION);
+    record.annotations.remove(WRITTEN_AT);
     if let Some(memory_mb) = frame.max_memory_mb {
         record.annotations.set("limits", limits_annotation(&ActionLimits { memory_mb, ..frame.limits }));
     }

@@ -155,6 +155,9 @@ impl Invoker {
         let (entities, caller) = (&self.0.context.entities, &work.caller.namespace);
         let name = invoked_name(&work.action, work.binding.as_ref());
         let action = entities.resolve(caller, &name).await.map_err(missing(RedriveError::ActionGone, &name))?;
+        if let Version::Routed(written_at) | Version::Pinned(written_at) = work.version {
+            action.check_reference(caller, &name, written_at).map_err(RedriveError::Action)?;
+        }
         let version_gone = missing(RedriveError::VersionGone, &name);
         match (work.version, work.flow.as_deref()) {
             (Version::Unresolved, Some(position)) => {

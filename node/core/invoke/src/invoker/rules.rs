@@ -148,7 +148,7 @@ impl Invoker {
         if link.status == RuleStatus::Inactive {
             return ResolvedRule::Single(RuleOutcome::Rejected(messages::rule_inactive(&link.rule, &link.action)));
         }
-        let action = match self.0.context.entities.resolve(caller, &link.action).await {
+        let action = match self.0.context.entities.resolve_link(caller, link).await {
             Ok(action) => action,
             Err(error) => return ResolvedRule::Single(RuleOutcome::of_error(link, error)),
         };

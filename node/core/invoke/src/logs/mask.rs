@@ -6,10 +6,12 @@
 
 use std::sync::Arc;
 
+use protocol::EntityName;
 use whisp_base::clock;
 use whisp_containers::{Lease, logs::LogMask};
 use whisp_entities::{
     auth::{AUTH_KEY, Authenticator, keys_in_forms, passed_keys},
+    encryption::Keyring,
     resolved::ResolvedAction,
 };
 
@@ -21,8 +23,22 @@ const MAX_KEYS: usize = 128;
 /// Masks the secrets of `action` and the credentials in `env`, and returns that mask. Call it before the container
 /// gets `env`.
 pub(crate) async fn mask_output(lease: &mut Lease, action: &ResolvedAction, env: &[(String, String)]) -> Arc<LogMask> {
-    let tokens: Vec<&str> = env.iter().filter_map(|(name, value)| credential(name, value)).collect();
-    let mask = Arc::new(action.log_mask(&tokens));
+    install(lease, action.log_mask(&credentials(env))).await
+}
+
+/// Like [`mask_output`], for a function. If another namespace than `caller` owns it, its variables are masked too.
+pub(crate) async fn mask_function_output(
+    lease: &mut Lease,
+    action: &ResolvedAction,
+    caller: &EntityName,
+    keyring: &Keyring,
+    env: &[(String, String)],
+) -> Arc<LogMask> {
+    install(lease, action.log_mask_for(caller, keyring, &credentials(env))).await
+}
+
+async fn install(lease: &mut Lease, mask: LogMask) -> Arc<LogMask> {
+    let mask = Arc::new(mask);
     lease.container.mask_logs(&mask).await;
     mask
 }
@@ -48,6 +64,10 @@ pub(crate) fn check_key_limit(lease: &Lease) -> Option<String> {
 
 fn mask_of(lease: &Lease) -> Option<&Arc<LogMask>> {
     lease.error_mask.as_ref().map(|error_mask| error_mask.log_mask())
+}
+
+fn credentials(env: &[(String, String)]) -> Vec<&str> {
+    env.iter().filter_map(|(name, value)| credential(name, value)).collect()
 }
 
 fn credential<'a>(name: &str, value: &'a str) -> Option<&'a str> {

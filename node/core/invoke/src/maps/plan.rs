@@ -19,7 +19,7 @@ use whisp_entities::{
     auth::Role,
     check_action_limits,
     holds::VersionHolds,
-    resolve::invoked_name,
+    resolve::{invoked_name, reference::Reference},
     resolved::{ActionType, ResolvedAction},
     retry_policy,
 };
@@ -117,6 +117,10 @@ impl Planner {
         request: RerunRequest,
     ) -> Result<NewRun, EntityError> {
         let name = invoked_name(&map.held.action, map.held.binding.as_ref());
+        let (user, written_at) = (&map.namespace, map.held.taken_at);
+        for name in [&name].into_iter().chain(map.options.then.as_ref().filter(|_| request.then.is_none())) {
+            Reference { name, user, written_at }.check(&self.context.entities).await?;
+        }
         let is_changed = request.then.is_some() || request.parameters.is_some();
         let stored = if is_changed { self.stored_parameters(map).await? } else { None };
         if let Some(stored) = stored.as_ref().filter(|_| requester.role < Role::Deployer) {

@@ -34,7 +34,7 @@ use crate::{
     job::failure,
     launch::Launcher,
     lineage::Lineage,
-    logs::mask::{mask_call_keys, mask_output},
+    logs::mask::{mask_call_keys, mask_function_output},
     web,
 };
 
@@ -104,7 +104,7 @@ impl Start<'_> {
         env.extend(self.api_key_variable());
         env.extend(may_fork.then(|| (forks::VARIABLE.to_owned(), action.action.limits.memory_mb.to_string())));
         findings.notes.extend(ignored_variables(lease, action, &env));
-        let mask = mask_output(lease, action, &env).await;
+        let mask = mask_function_output(lease, action, &work.namespace, context.entities.keyring(), &env).await;
         let code = match Box::pin(code(context, work, action, lease, &mut env)).await {
             Ok(code) => code,
             Err(response) => {

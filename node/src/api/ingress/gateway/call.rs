@@ -10,6 +10,7 @@ use actix_web::{
     },
 };
 use protocol::{TransactionId, messages};
+use whisp_entities::{EntityError, resolve::reference::Reference};
 use whisp_gateway::{
     Api, Backend, Gateway, METHODS, Matched, Operation,
     policy::{Admitted, Credentials, Policies, Rejection},
@@ -94,6 +95,11 @@ impl GatewayCall<'_> {
         let admitted = self.gateway.policies().admit(&api.id, &operation.policy, &Presented(self.request)).await?;
         record.key = admitted.key;
         let backend = operation.backend.as_ref().ok_or_else(|| rejection(501, "The operation has no action."))?;
+        let target = Reference { name: &backend.action, user: &api.namespace, written_at: api.revision };
+        target.check(&self.state.entities).await.map_err(|error| match error {
+            EntityError::Refused(..) => rejection(404, NOT_FOUND),
+            error => rejection(503, ApiError::from(error).into_text()),
+        })?;
         if self.is_app(api, backend).await {
             record.is_app = true;
             // Boxed to keep the future of a web action's call small.
