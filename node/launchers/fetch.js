@@ -12,6 +12,8 @@ const { HEADER, Work } = require('./wait-until.js');
 
 // How far either body is read ahead of its consumer.
 const READ_AHEAD = 64 << 10;
+// How long the head waits for a body's first chunk, so that a body which fails before it gets 502.
+const FIRST_CHUNK_WAIT_MS = 2000;
 const BY_BYTES = { highWaterMark: READ_AHEAD, size: (/** @type {Uint8Array} */ chunk) => chunk.length };
 
 /** A request whose `signal` aborts when the client leaves. The option of that name slows every request. */
@@ -186,24 +188,31 @@ async function pump(source, outgoing, writeHead) {
         if (length === 0) outgoing.flushHeaders();
         else outgoing.write(Buffer.concat(held.splice(0)));
     };
-    const waited = setImmediate(() => {
+    const flush = () => {
         try {
             if (!outgoing.headersSent) begin();
         } catch (error) {
             report(error);
             outgoing.destroy();
         }
+    };
+    /** @type {NodeJS.Timeout | undefined} set if the first chunk was not ready at once */
+    let firstChunkTimer;
+    const waited = setImmediate(() => {
+        if (length > 0) flush();
+        else firstChunkTimer = setTimeout(flush, FIRST_CHUNK_WAIT_MS);
     });
     try {
         for (let next = await source.next(); !next.done && !outgoing.destroyed; next = await source.next()) {
             const chunk = toBytes(next.value);
-            if (!outgoing.headersSent && length >= READ_AHEAD) begin();
+            if (!outgoing.headersSent && (length >= READ_AHEAD || firstChunkTimer)) begin();
             length += chunk.length;
             if (!outgoing.headersSent) held.push(chunk);
             else if (!outgoing.write(chunk)) await drained(outgoing);
         }
     } finally {
         clearImmediate(waited);
+        clearTimeout(firstChunkTimer);
     }
     if (outgoing.destroyed) return;
     if (!outgoing.headersSent) writeHead(length);

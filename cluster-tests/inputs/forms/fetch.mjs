@@ -22,6 +22,9 @@ const routes = {
     start: (controller) => controller.enqueue(Buffer.from('first\n')),
     pull: () => new Promise((_, reject) => setTimeout(reject, 10, new Error('secret'))),
   })),
+  '/broken-early': () => new Response(new ReadableStream({
+    pull: () => new Promise((_, reject) => setTimeout(reject, 10, new Error('secret'))),
+  })),
   '/later': (_request, _env, context) => {
     context.waitUntil(new Promise((resolve) => (release = resolve)).then(() => events.push('finished')));
     return new Response('accepted');

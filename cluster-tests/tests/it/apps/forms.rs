@@ -93,6 +93,7 @@ fn a_fetch_handler_streams_and_survives_its_errors() {
     wait::until(TIMEOUT, "the handler to see the disconnect", || visitor.json("/events") == events);
 
     assert!(visitor.get("/broken").read_to_end(&mut Vec::new()).is_err());
+    assert_fails(visitor.get("/broken-early"));
     assert_fails(visitor.get("/throw"));
     assert_fails(visitor.get("/wrong"));
     assert_eq!(visitor.json("/events"), events, "the process was replaced");
