@@ -1,6 +1,7 @@
 //! The TLS listener: certificates from the cluster's CA and from files, and the bounds on clients.
 
 mod acme;
+mod exposure;
 mod host_cas;
 pub(crate) mod http2;
 mod slow;

@@ -1,4 +1,4 @@
-//! Scheduled backups.
+//! Scheduled backups, and the encryption of manual ones.
 
 use std::path::PathBuf;
 
@@ -133,6 +133,66 @@ fn backups_are_encrypted_pruned_verified_and_restored() {
     assert_eq!(new.nodes[0].api().get("/actions/large?code=true").expect(200)["exec"]["code"], code);
     wait_for_log(&new.nodes[0], "backup completed", 1);
     assert_eq!(operator.files().into_iter().filter(complete).count(), good.len() + 1);
+}
+
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn a_manual_backup_is_encrypted_on_any_node_however_it_is_taken() {
+        let operator = Operator::new();
+        // Only the second node has recipients, and nothing is scheduled.
+        let mut cluster = Cluster::start(program(), 2);
+        restart_with(&mut cluster.nodes[1], &operator.config(""));
+        cluster.settle();
+        let code = put_large(&cluster.nodes[0].api(), "large", 200);
+        let (node, key, absent) = (&cluster.nodes[0], operator.path("key"), operator.path("absent"));
+        let [local, remote, offline, other, failed] =
+            ["local", "remote", "offline", "other", "failed"].map(|name| operator.path(name));
+
+        assert!(cluster.nodes[1].command(&["cluster", "backup", text(&local)]).ends_with(" MB, encrypted"));
+        let (token, url) = (node.command(&["admin-token", "create", "ops"]), format!("http://{}", node.address()));
+        let mut command = Command::new(program());
+        command.args(["cluster", "backup", text(&remote), "--url", &url, "--json"]).env("WHISP_ADMIN_TOKEN", &token);
+        let output = command.output().expect("the program can be run");
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        assert_eq!(
+            report,
+            json!({ "file": remote, "bytes": remote.metadata().expect("a file").len(), "encrypted": true })
+        );
+
+        // This is the request of 0.7.0, which would take ciphertext for a damaged backup.
+        let earlier = Api::new(node.address(), "").with_header("Authorization", &format!("Bearer {token}"));
+        let refusal = earlier.post("//_admin/v1/backup", &json!({ "without_shards": [] })).expect(409);
+        assert!(refusal.to_string().contains("needs whisp 0.8.0"), "{refusal}");
+
+        let (data_dir, api_key) = (node.data_dir(), node.key().to_owned());
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
+        let take_offline = |file, flags: &[&str]| {
+            whisp(&[&["cluster", "backup", file, "--offline", "--data-dir", text(&data_dir)], flags].concat())
+        };
+        assert!(take_offline(text(&offline), &[]).contains(" MB, encrypted\n"));
+        for file in [&local, &remote, &offline] {
+            assert!(refused(&["cluster", "restore", text(file)], &absent).contains("private key as --identity"));
+            whisp(&["cluster", "backup", "--verify", text(file), "--identity", text(&key)]);
+        }
+        // An operator who has lost the private key can still rescue a node.
+        let new_key = Operator::new();
+        take_offline(text(&other), &["--recipient", &new_key.recipient]);
+        whisp(&["cluster", "backup", "--verify", text(&other), "--identity", text(&new_key.path("key"))]);
+
+        let mut new = operator.restore(&remote, &api_key, &operator.config(""));
+        let node = &mut new.nodes[0];
+        assert_eq!(node.api().get("/actions/large?code=true").expect(200)["exec"]["code"], code);
+
+        // The client cannot read the file, and still learns that the backup has failed.
+        node.stop();
+        fs::remove_dir_all(node.data_dir().join("blobs")).expect("a folder");
+        node.start_again();
+        let error = refused(&["cluster", "backup", text(&failed)], &node.data_dir());
+        assert!(error.contains("no backup was written") && error.contains("the code of tester/large"), "{error}");
+        assert!(!failed.exists() && !failed.with_extension("part").exists());
+    }
 }
 
 mod slow {
