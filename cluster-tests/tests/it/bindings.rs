@@ -1,5 +1,7 @@
 //! Queued work whose caller loses access to a shared package.
 
+mod shared_packages;
+
 use std::time::Duration;
 
 use cluster_tests::{

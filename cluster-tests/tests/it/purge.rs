@@ -1,6 +1,7 @@
-//! `whisp user purge`, and the warning about what a name inherits.
+//! `whisp user purge`, and what the next user of a name gets.
 
 pub(crate) mod containers;
+mod references;
 
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ fn plan(node: &TestNode, name: &str) -> String {
 }
 
 #[test]
-fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
+fn a_purge_removes_one_namespace_and_its_name_is_refused_until_then() {
     let mut node = TestNode::start(program(), dev_options());
     let empty = contents(&node.api());
     let [leaver, neighbour] = ["alice", "alice2"].map(|name| populate(&node, name));
@@ -103,15 +104,26 @@ fn a_purge_removes_one_namespace_and_a_reused_name_is_warned() {
                      1 unfinished activation";
     assert!(plan(&node, "alice").contains(inventory), "{}", plan(&node, "alice"));
 
-    let (code, created, warnings) = run(&node, &["user", "create", "alice", "--json"]);
+    for creation in [&["user", "create", "alice"][..], &["user", "create", "colleague", "-n", "alice"]] {
+        let (code, key, error) = run(&node, creation);
+        assert_eq!((code, key.as_str()), (1, ""), "{error}");
+        for part in ["106 actions", inventory, "`whisp user purge alice`", "--inherit"] {
+            assert!(error.contains(part), "{part:?} is not in {error}");
+        }
+    }
+    assert_eq!(run(&node, &["user", "list", "alice"]).0, 1, "a refused user exists");
+
+    let (code, created, warnings) = run(&node, &["user", "create", "alice", "--inherit", "--json"]);
     let members = serde_json::from_str::<Value>(&created).unwrap().as_object().unwrap().len();
     assert_eq!((code, members), (0, 2), "{created}");
-    for part in ["106 actions", inventory, "`whisp user purge alice`", "activation records", " usage day"] {
+    for part in ["106 actions", inventory, "activation records", " usage day"] {
         assert!(warnings.contains(part), "{part:?} is not in {warnings}");
     }
     let (_, key, warnings) = run(&node, &["user", "create", "colleague", "-n", "alice"]);
     assert_eq!(warnings, "", "the namespace is in use");
     node.command(&["user", "delete", "alice"]);
+    let (code, _, error) = run(&node, &["user", "create", "alice"]);
+    assert!(code == 1 && error.contains("`--namespace alice`"), "a stranger joins the colleague: {error}");
     // The node buffers the usage of this call, both as an activation and as a gateway call.
     node.command(&["limits", "set", "alice", "--storeActivations", "false"]);
     let colleague = Api::new(node.address(), &key);
@@ -193,8 +205,8 @@ mod slow {
         let (code, out, error) = run(&cluster.nodes[up], &["user", "purge", "alice", "--yes"]);
         assert!(out.contains("activation records") && out.contains("2 app statistics"), "{out}\n{error}");
         assert!(code == 1 && error.contains("incomplete") && error.contains(&missing), "{error}");
-        let (_, _, warnings) = run(&cluster.nodes[up], &["user", "create", "alice"]);
-        assert!(warnings.lines().count() == 1 && warnings.contains(&missing), "{warnings}");
+        // The marker of the purge keeps that node's logs from the next user.
+        cluster.nodes[up].create_user("alice");
         cluster.nodes[up].command(&["user", "delete", "alice"]);
 
         cluster.nodes[down].start_again();

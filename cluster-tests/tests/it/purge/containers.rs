@@ -124,7 +124,8 @@ fn a_purge_ends_containers_and_templates_before_it_succeeds() {
 
     // Only the generation tells these users apart, because the node has no time to stop a container in between.
     node.command(&["user", "delete", "team-a"]);
-    assert_eq!(call(&create_team(&node), "tester", "remember", "newest"), Value::Null);
+    let heir = Api::new(node.address(), &node.command(&["user", "create", "team-a", "--inherit"]));
+    assert_eq!(call(&heir, "tester", "remember", "newest"), Value::Null);
 }
 
 #[test]
@@ -140,6 +141,7 @@ fn a_binding_does_not_follow_a_purged_name_to_its_next_user() {
     node.command(&["user", "purge", "team-a", "--yes"]);
     share(&create_team(&node));
     api.invoke("mine/remember", &json!({})).expect(403);
+    api.put("/packages/mine?overwrite=true", &json!({ "parameters": [] })).expect(403);
     api.put("/packages/mine?overwrite=true", &binding).expect(200);
     api.invoke("mine/remember", &json!({})).expect(200);
 }

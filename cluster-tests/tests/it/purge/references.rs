@@ -1,0 +1,161 @@
+//! What other namespaces have stored does not lead to the next user of a purged name.
+
+use super::*;
+
+const STEP: &str = "/carol/lib/step";
+const CONDUCTOR: &str = "function main({ by }) { return by ? { params: { by } } : { action: '/carol/lib/step' }; }";
+const PURGED: &str = "was purged after this reference";
+
+/// Shares a web action that names its `author`.
+fn publish(node: &TestNode, key: &str, author: &str) -> Api {
+    let api = Api::new(node.address(), key);
+    api.put("/packages/lib", &json!({ "publish": true })).expect(200);
+    let annotations = Some(json!([{ "key": "web-export", "value": true }]));
+    let code = format!("function main() {{ return {{ by: '{author}' }}; }}");
+    api.put_action("lib/step", "nodejs:default", &code, ActionOptions { annotations, ..ActionOptions::default() });
+    api
+}
+
+/// Creates or updates a sequence, a composition, a rule and an API, which all name [`STEP`].
+fn refer(api: &Api) {
+    let sequence = json!({ "exec": { "kind": "sequence", "components": [STEP] },
+                           "annotations": [{ "key": "keep-versions", "value": 5 }] });
+    api.put("/actions/flow?overwrite=true", &sequence).expect(200);
+    let conductor = json!({ "exec": { "kind": "nodejs:default", "code": CONDUCTOR },
+                            "annotations": [{ "key": "conductor", "value": true }] });
+    api.put("/actions/composed?overwrite=true", &conductor).expect(200);
+    api.put("/rules/forward?overwrite=true", &json!({ "trigger": "/_/events", "action": STEP })).expect(200);
+    let url = "https://host/api/v1/web/carol/lib/step.json";
+    let operation = json!({ "operationId": "get", "x-openwhisk": { "url": url } });
+    let swagger = json!({ "swagger": "2.0", "basePath": "/shop", "info": { "title": "shop", "version": "1" },
+                          "paths": { "/step": { "get": operation } } });
+    crate::gateway::import(api, &swagger).expect(200);
+}
+
+/// The author whose code each of the references reaches, or else what the caller is told.
+fn reached(api: &Api) -> [String; 4] {
+    let fire = api.post("/triggers/events", &json!({})).activation_id();
+    let entry: Value = serde_json::from_str(api.record(&fire, TIMEOUT)["logs"][0].as_str().unwrap()).unwrap();
+    let of_rule = entry["activationId"].as_str().map_or(entry.clone(), |id| api.record(id, TIMEOUT));
+    let [flow, composed] = ["flow", "composed"].map(|name| api.invoke(name, &json!({})).text);
+    [flow, composed, of_rule.to_string(), api.get("//api/tester/shop/step").text].map(|text| {
+        assert!(!text.contains("writtenAt"), "{text}");
+        ["first", "stranger"]
+            .into_iter()
+            .find(|author| text.contains(&format!("\"{author}\"")))
+            .map_or(text, str::to_owned)
+    })
+}
+
+/// A node whose user refers to the package of `carol`, and her client.
+fn node_with_references() -> (TestNode, Api) {
+    let node = TestNode::start(program(), containers::options(""));
+    let carol = publish(&node, &node.create_user("carol"), "first");
+    let feed = json!({ "annotations": [{ "key": "feed", "value": STEP }] });
+    node.api().put("/triggers/events", &feed).expect(200);
+    refer(&node.api());
+    (node, carol)
+}
+
+fn give_to_a_stranger(node: &TestNode) {
+    node.command(&["user", "delete", "carol"]);
+    node.command(&["user", "purge", "carol", "--yes"]);
+    publish(node, &node.create_user("carol"), "stranger");
+}
+
+#[track_caller]
+fn assert_broken(api: &Api) {
+    let [flow, composed, rule, route] = reached(api);
+    assert!(flow.contains(PURGED) && rule.contains(PURGED), "{flow}\n{rule}");
+    assert!(composed.contains("error") && route.contains("Not found"), "{composed}\n{route}");
+    assert_eq!(api.get("/triggers/events").expect(200)["annotations"], json!([]), "a client would call the feed");
+}
+
+#[test]
+fn stored_names_reach_an_heir_but_no_user_after_a_purge() {
+    let (node, _) = node_with_references();
+    let api = node.api();
+    node.command(&["user", "delete", "carol"]);
+    node.command(&["user", "create", "carol", "--inherit"]);
+    assert_eq!(reached(&api), ["first"; 4]);
+
+    give_to_a_stranger(&node);
+    // None of these writes names the action again.
+    let note = json!({ "annotations": [{ "key": "note", "value": 1 }] });
+    api.put("/actions/flow?overwrite=true", &note).expect(403);
+    api.put("/rules/forward?overwrite=true", &note).expect(403);
+    for status in ["inactive", "active"] {
+        api.post("/rules/forward", &json!({ "status": status })).expect(200);
+    }
+    assert!(crate::gateway::add(&api, "/shop", "GET /other", "flow", "json").text.contains("was purged"));
+    assert_broken(&api);
+
+    refer(&api);
+    assert_eq!(reached(&api), ["stranger"; 4]);
+    let client = cluster_tests::client_command::ClientCommand::new(&node);
+    let rollback = client.command(&["action", "rollback", "flow"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&rollback.stderr).contains(PURGED), "{rollback:?}");
+}
+
+mod slow {
+    use super::*;
+    use crate::upgrade::fixture::Fixture;
+
+    #[test]
+    fn stored_names_stay_broken_after_a_restart_and_a_restore() {
+        let (node, _) = node_with_references();
+        give_to_a_stranger(&node);
+        let expected = json!({ "key": node.key() });
+        let fixture = Fixture::capture(node, expected).opened_with(containers::options(""));
+        for start in [Fixture::start_on_data_dir, Fixture::start_on_backup] {
+            let node = start(&fixture);
+            assert_broken(&node.api());
+            refer(&node.api());
+            assert_eq!(reached(&node.api()), ["stranger"; 4]);
+        }
+    }
+
+    #[test]
+    fn a_dead_letter_is_not_redriven_to_the_next_user() {
+        let (node, carol) = node_with_references();
+        let annotations = Some(json!([{ "key": "retry", "value": { "max": 0 } }]));
+        let options = ActionOptions { annotations, ..ActionOptions::default() };
+        carol.put_action("lib/step", "nodejs:default", "function main() { return { error: 'no' }; }", options);
+        let api = node.api();
+        let id = api.post("//api/v1/namespaces/carol/actions/lib/step", &json!({})).activation_id();
+        wait::until(TIMEOUT, "the dead letter", || api.get(&format!("/dead-letters/{id}")).status == 200);
+        give_to_a_stranger(&node);
+        let redrive = api.post(&format!("/dead-letters/{id}/redrive"), &json!({}));
+        assert!(redrive.status == 403 && redrive.text.contains(PURGED), "{}", redrive.text);
+    }
+
+    #[test]
+    fn a_name_without_leftovers_needs_no_purge_and_ends_references_too() {
+        let node = TestNode::start(program(), containers::options(""));
+        let api = node.api();
+        node.create_user("carol");
+        let annotations = Some(json!([{ "key": "conductor", "value": true }]));
+        api.put_action(
+            "composed",
+            "nodejs:default",
+            CONDUCTOR,
+            ActionOptions { annotations, ..ActionOptions::default() },
+        );
+        node.command(&["user", "delete", "carol"]);
+        publish(&node, &node.create_user("carol"), "stranger");
+        let text = api.invoke("composed", &json!({})).text;
+        assert!(!text.contains("stranger"), "{text}");
+    }
+
+    #[test]
+    fn a_name_that_sign_in_rules_still_have_is_refused() {
+        let config = "[[sso.providers]]\nname = 'ci'\nissuer = 'https://127.0.0.1:1'\naudience = 'whisp'\n\
+                      rules = [{ claims = { sub = 'old-team' }, namespace = 'carol', role = 'deployer' }]";
+        let node = TestNode::start(program(), containers::options(config));
+        node.create_user("carol");
+        node.command(&["user", "delete", "carol"]);
+        let (code, _, error) = run(&node, &["user", "create", "carol"]);
+        assert!(code == 1 && error.contains("sso.providers"), "{error}");
+        node.command(&["user", "create", "carol", "--inherit"]);
+    }
+}
