@@ -1,11 +1,9 @@
 project:
   name: library
+  config: swagger.json
   packages:
     default:
       actions:
         books:
           function: books.js
           web: true
-          annotations:
-            # Only the gateway gets this secret, so nobody can bypass the API's policies through the action's own URL.
-            require-whisk-auth: $SECRET

@@ -43,6 +43,8 @@ require('./harness').run(async (tools) => {
   const url = await page.locator('.page-header code').innerText();
   const call = async (path, options) => (await fetch(url + path, options)).status;
   assert.equal(await call('/items'), 200);
+  const { apis } = await api('GET', '/api/v1/web/whisk.system/apimgmt/getApi.http');
+  assert.equal(apis[0].value.apidoc['x-whisp-credentials'], 'listed-origins');
 
   await press('Add operation');
   await fill({ Path: '/items', 'Web action': 'items' });
@@ -72,6 +74,14 @@ require('./harness').run(async (tools) => {
   await until(async () => assert.deepEqual(await columns('Operations', 0, 1, 2, 3), operations('Key')));
   await page.getByText('Key in the header x-api-key').waitFor();
   assert.ok(!(await page.content()).includes(WEB_SECRET));
+  const closed = async () => (await api('GET', 'apis')).closed.length;
+  assert.equal(await closed(), 1);
+  await press('Open own URLs');
+  await submit();
+  assert.equal(await closed(), 0);
+  await press('Close own URLs');
+  await submit();
+  assert.equal(await closed(), 1);
   await tab('Keys');
   await page.getByRole('table', { name: 'Keys' }).waitFor();
   assert.ok(!(await page.content()).includes(secret));

@@ -1,7 +1,9 @@
 //! The API gateway on real nodes. The simulated backend returns an action's arguments, which shows what it received.
 
+mod closed;
 mod cluster;
 mod domains;
+mod identity;
 mod management;
 mod policies;
 mod protection;

@@ -1,5 +1,6 @@
 //! Upgrades. `level_1` to `level_7` open data that those releases wrote, and `slow` runs the previous release's binary.
 
+mod closed;
 mod deployments;
 pub(crate) mod fixture;
 mod hosts;

@@ -82,7 +82,7 @@ fn a_closed_app_admits_only_keys_that_may_invoke_and_never_sees_them() {
     println!("the app gets the identity, and no credential");
     for (host, base) in entrances {
         let caller = Api::new(node.address(), &invoker).with_header("host", host);
-        let caller = caller.with_header("x-whisp-user", "forged").with_header("x.whisp_role", "forged");
+        caller.with_header("x.whisp_role", "owner").get(&format!("{base}/a")).expect(400);
         let seen =
             caller.with_header("cookie", "__Host-whisp-session=forged; a=1").get(&format!("{base}/a")).expect(200);
         assert_eq!(identity(&seen), ["ci", "key:ci", "invoker"]);
@@ -109,16 +109,13 @@ fn a_closed_app_admits_only_keys_that_may_invoke_and_never_sees_them() {
     assert_eq!(api.put("/ingress/shop", &json!({ "httpsRedirect": false })).expect(200)["access"], "private");
     set_access(&api, "shop", "public");
     assert_eq!(api.get("/audit").expect(200)[0]["request"], r#"PUT ingress/shop {"access":"public"}"#);
-    assert_eq!(
-        identity(&client(&node, "shop", "").with_header("x-whisp-user", "forged").get("//").expect(200)),
-        [""; 3]
-    );
+    assert_eq!(identity(&client(&node, "shop", "").get("//").expect(200)), [""; 3]);
 
     println!("a namespace's next user finds the app closed");
     set_access(&api, "shop", "private");
     node.command(&["user", "delete", "tester"]);
     client(&node, "shop", &invoker).get("//").expect(404);
-    let successor = node.create_heir("tester");
+    let successor = node.command(&["user", "create", "tester", "--inherit"]);
     node.command(&["domain", "release", "shop"]);
     Api::new(node.address(), &successor).put("/hosts/shop", &json!({ "action": "shop" })).expect(200);
     assert_eq!(["", node.key(), &successor].map(|key| client(&node, "shop", key).get("//").status), [401, 401, 200]);

@@ -36,14 +36,13 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn policies_guard_an_app_that_has_no_host() {
+fn policies_guard_an_app_and_close_its_host_names() {
     let node = start("");
     let (owner, anyone, whisp) = (node.api(), Api::new(node.address(), ""), ClientCommand::new(&node));
     roll_out(&owner, "shop", &server(&[])).expect(200);
     assert!(whisp.fails(1, &words("api create /shop / any shop --response-type json")).contains("is an app"));
     assert_eq!(whisp.json(&words("api create /shop /{proxy+} any shop"))[0]["verb"], "any");
-    let forger = anyone.with_header("x-api-key-id", "forged").with_header("x_oidc_sub", "forged");
-    let forger = forger.with_header("x-forwarded-prefix", "/forged");
+    let forger = anyone.with_header("x-forwarded-prefix", "/forged");
     for (path, seen) in [("", "/"), ("/?a=%20", "/?a=%20"), ("/a%2Fb//c/", "/a%2Fb//c/")] {
         let reply = forger.delete(&format!("//api/tester/shop{path}"));
         assert!(!reply.text.contains("forged"), "{}", reply.text);
@@ -84,13 +83,31 @@ fn policies_guard_an_app_that_has_no_host() {
         anyone.get("//api/stranger/admin").expect(404);
     }
 
-    let warning = "The policies of the API /shop do not apply to shop.localhost";
+    check_closed_hosts(&node, &whisp);
+    check_manifest(&whisp, &anyone);
+}
+
+fn check_closed_hosts(node: &TestNode, whisp: &ClientCommand) {
+    let (owner, warning) = (node.api(), "The policy of the API /shop closes the host name shop.localhost");
     let claimed = owner.put("/hosts/shop", &json!({ "action": "shop" })).expect(200);
     assert!(claimed["warnings"].to_string().contains(warning), "{claimed}");
-    assert!(whisp.run(&words("api create -c shop.yaml")).stderr.contains(warning));
+    owner.put("/hosts/api.test", &json!({ "action": "shop" })).expect(200);
+    let statuses = || {
+        ["shop.localhost", "api.test"]
+            .map(|host| Api::new(node.address(), "").with_header("host", host).get("//cart").status)
+    };
+    assert_eq!(statuses(), [403; 2]);
+    let (_, head) = Visitor::new(node.address(), "shop").upgrade("/socket");
+    assert!(head.starts_with("HTTP/1.1 403 "), "{head}");
+    let app = owner.get("/apps/shop").expect(200);
+    assert_eq!((&app["url"], &app["closedBy"]), (&Value::Null, &json!("/shop")));
+    assert!(!whisp.ok(&words("app host list")).contains("http://"));
+
+    whisp.ok(&words("api create -c shop.yaml --own-url open"));
+    assert_eq!(statuses(), [200; 2]);
     whisp.write("manifest.yaml", "project: {name: p, config: shop.yaml}");
     assert!(whisp.json(&words("deploy"))["warnings"].to_string().contains(warning));
-    check_manifest(&whisp, &anyone);
+    assert_eq!(statuses(), [403; 2]);
 }
 
 fn check_manifest(whisp: &ClientCommand, anyone: &Api) {

@@ -135,11 +135,11 @@ fn a_trusted_proxy_describes_the_request_and_may_do_the_compression() {
         ("x-forwarded-user", "ada", json!("ada")),
         ("x_forwarded_user", "admin", Value::Null),
         ("x-forwarded-email", "ada@example.com", Value::Null),
-        ("x-whisp-user", "admin", Value::Null),
         ("via", "2 edge", json!("2 edge, 1.1 whisp")),
     ] {
         assert_eq!(seen(name, sent)[name], expected, "{name}");
     }
+    assert_eq!(get(&visitor, "/", &[("x-whisp-user", "admin")]).status(), 400);
     assert_eq!(seen("x-forwarded-host", "shop.test")["forwarded"], "for=127.0.0.1;host=\"shop.test\";proto=http");
 }
 

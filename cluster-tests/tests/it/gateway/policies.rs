@@ -109,10 +109,10 @@ fn keys_are_issued_checked_shared_and_revoked() {
 }
 
 fn assert_keys_are_checked(node: &TestNode, id: &str, key: &str) {
-    let forged = [("X-Api-Key-Id", "forged"), ("X-OIDC-Sub", "forged")];
-    let seen = call(node, "/shop/items", &[forged[0], forged[1], ("X-API-Key", key)]).expect(200);
-    assert_eq!((&seen["__ow_headers"]["x-api-key-id"], seen["__ow_headers"].get("x-oidc-sub")), (&json!(id), None));
-    assert!(!call(node, "/shop/open", &forged).expect(200).to_string().contains("forged"));
+    let seen = call(node, "/shop/items", &[("X-API-Key", key)]).expect(200);
+    assert_eq!(seen["__ow_headers"]["x-api-key-id"], id);
+    call(node, "/shop/items", &[("X-API-Key", key), ("X-OIDC-Sub", "forged")]).expect(400);
+    assert_eq!(call(node, "/shop/open", &[("X-API-Key", key)]).expect(200)["__ow_headers"].get("x-api-key-id"), None);
     assert_rejected(&call(node, "/shop/items", &[]), 401, "Unauthorized");
     for wrong in ["", id, &key[..key.len() - 1], &format!("{key}0")] {
         assert_rejected(&call(node, "/shop/items", &[("x-api-key", wrong)]), 401, "Unauthorized");

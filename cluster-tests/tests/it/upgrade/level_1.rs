@@ -90,6 +90,8 @@ fn upgrade_single_node(fixture: &Fixture, node: &mut TestNode) {
         "capped_action_count": 0,
         "tagged_actions": [],
         "tagged_action_count": 0,
+        "closed_addresses": [],
+        "closed_address_count": 0,
     });
     assert_eq!(finalize(node), expected);
     create_new_entities(node);

@@ -118,6 +118,8 @@ fn upgrade(fixture: &Fixture, mut node: TestNode, run: Run) {
         "capped_action_count": 0,
         "tagged_actions": [],
         "tagged_action_count": 0,
+        "closed_addresses": [],
+        "closed_address_count": 0,
     });
     assert_eq!(finalize(&node), expected);
     assert_eq!(wait_for_stage(&node, NEWEST, "none")["members"][0]["data_version"], NEWEST);
