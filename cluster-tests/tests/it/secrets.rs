@@ -15,7 +15,6 @@ use cluster_tests::{
     wait,
 };
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 /// What must not be on the disk: the value of a package's parameter, and of an action's for its environment.
 const PASSWORD: &str = "kQ7vX2m9LpTz4RwB";
@@ -202,27 +201,25 @@ fn an_action_gets_its_callers_key_only_if_it_says_so() {
 }
 
 #[test]
-fn the_key_of_a_fire_reaches_its_actions_but_not_the_disk() {
+fn the_key_of_a_fire_reaches_neither_its_actions_nor_the_disk() {
     const MARKER: &str = "pY4sN8dW1gKq6VxC";
     let soon = Duration::from_secs(60);
     let options = Options { memory: "256MB", config: "containers.prewarm = []\n".to_owned(), ..Options::default() };
     let mut node = TestNode::start(program(), options);
     let api = node.api();
-    let code = "const main = ({ __ow_headers: { authorization } }) =>
-        ({ digest: require('crypto').createHash('sha256').update(authorization).digest('hex') })";
-    api.put_action("digest", "nodejs:default", code, ActionOptions::default());
-    api.put_sequence("in-sequence", &["digest"]);
+    let code = "const main = ({ __ow_headers: { host, authorization } }) => ({ hasHost: !!host, authorization })";
+    api.put_action("headers", "nodejs:default", code, ActionOptions::default());
+    api.put_sequence("in-sequence", &["headers"]);
     api.put("/triggers/event", &json!({})).expect(200);
-    api.put_rule("plain", "event", "digest");
+    api.put_rule("plain", "event", "headers");
     api.put_rule("sequence", "event", "in-sequence");
 
     let credentials = STANDARD.encode(node.key());
-    let digest = hex::encode(Sha256::digest(format!("Basic {credentials}")));
     let check_rules = |fire: &str| {
         let activations = rule_activations(&api.record(fire, soon));
-        for action in ["digest", "in-sequence"] {
+        for action in ["headers", "in-sequence"] {
             let record = api.record(&activations[action], soon);
-            assert_eq!(record["response"]["result"], json!({ "digest": digest }), "{record}");
+            assert_eq!(record["response"]["result"], json!({ "hasHost": true }), "{record}");
         }
     };
     let secret = node.key().split_once(':').expect("uuid:key").1.to_owned();

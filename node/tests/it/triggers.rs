@@ -198,7 +198,7 @@ fn a_fire_invokes_the_active_rules() {
             let mut arguments = record["response"]["result"].clone();
             let headers = arguments.as_object_mut().unwrap().remove("__ow_headers").unwrap();
             assert_eq!(arguments, json!({"action": "action", "trigger": "trigger", "payload": "payload"}));
-            assert!(headers["authorization"].as_str().unwrap().starts_with("Basic "), "{headers}");
+            assert!(headers["host"].is_string() && headers["authorization"].is_null(), "{headers}");
         }
     }
     let summary = &user.get("activations?name=t").ok()[0];

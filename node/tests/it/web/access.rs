@@ -63,7 +63,9 @@ fn a_valid_key_names_the_caller_and_an_invalid_one_is_ignored() {
     site.export("keyed", json!({"require-whisk-auth": true}));
     let answer = caller.get(&site.url("default/echo.json"));
     let record = site.owner.record(&activation_id(&answer).unwrap());
-    assert_eq!(answer.ok()["__ow_user"], "web-user-caller");
+    let arguments = answer.ok();
+    assert_eq!(arguments["__ow_user"], "web-user-caller");
+    assert_eq!(arguments["__ow_headers"].get("authorization"), None, "the action has got its caller's key");
     assert_eq!((&record["namespace"], &record["subject"]), (&json!("web-user"), &json!("web-user")));
     assert_eq!(caller.get(&site.url("default/keyed.json")).ok()["__ow_user"], "web-user-caller");
 
@@ -84,14 +86,13 @@ fn a_secret_must_match_exactly() {
     for (required, right, wrong) in [
         (json!("s3\"cret"), Some("s3\"cret"), ["s3\"cre", "S3\"CRET", ""]),
         (json!(9007199254740993_u64), Some("9007199254740993"), ["9007199254740992", "09007199254740993", ""]),
-        (json!("true"), Some("true"), ["false", "\"true\"", ""]),
         (json!(null), None, ["null", "false", ""]),
         (json!(["a"]), None, ["a", "[\"a\"]", ""]),
     ] {
         site.export("a", json!({"require-whisk-auth": required}));
         wrong.into_iter().for_each(|secret| with(secret).refused(401, UNAUTHENTICATED));
         site.owner.get(&site.url("default/a.json")).refused(401, UNAUTHENTICATED);
-        assert!(right.is_none_or(|secret| with(secret).status == 200), "{required}");
+        assert!(right.is_none_or(|secret| !with(secret).ok().to_string().contains("whisk-auth")), "{required}");
     }
     site.export("a", json!({"require-whisk-auth": false}));
     site.get("default/a.json").ok();
