@@ -43,6 +43,7 @@ pub struct Received {
     pub api_key: String,
     pub auth_key: String,
     pub authorization: Option<String>,
+    pub variable: String,
     pub is_fork: bool,
     pub is_shared: bool,
 }
@@ -57,7 +58,7 @@ process.prependListener('SIGTERM', () => {
 async function main({ parameter, input, authKey, succeeds, __ow_headers: headers }) {
   const { __OW_API_KEY: apiKey, __OW_ALLOW_CONCURRENT: allowsConcurrent, VARIABLE, SECRET } = process.env;
   held.add(apiKey).add(authKey);
-  const received = { apiKey, authKey, authorization: headers?.authorization, isFork: false, isShared: allowsConcurrent === 'true' };
+  const received = { apiKey, authKey, authorization: headers?.authorization, variable: VARIABLE, isFork: false, isShared: allowsConcurrent === 'true' };
   console.log('RECEIVED' + [...JSON.stringify(received)].join('.'));
   console.log('DURING_CALL' + [...held].join(' '));
   if ('BEHAVIOR' === 'NeverReturns') await new Promise((resolve) => setTimeout(resolve, 600000));
@@ -79,7 +80,7 @@ def main(args):
     api_key, auth_key, env = os.environ['__OW_API_KEY'], args['authKey'], os.environ
     held.update([api_key, auth_key])
     authorization = args.get('__ow_headers', {}).get('authorization')
-    received = dict(apiKey=api_key, authKey=auth_key, authorization=authorization, isFork=os.getpid() != top_level, isShared=False)
+    received = dict(apiKey=api_key, authKey=auth_key, authorization=authorization, variable=env['VARIABLE'], isFork=os.getpid() != top_level, isShared=False)
     print('RECEIVED' + '.'.join(json.dumps(received)))
     print('DURING_CALL' + ' '.join(held), flush=True)
     if 'BEHAVIOR' == 'NeverReturns':
@@ -110,6 +111,14 @@ pub fn definition(setup: Setup, behavior: Behavior, annotations: Value) -> Value
         "parameters": [{ "key": "parameter", "value": PARAMETER }, { "key": "VARIABLE", "value": VARIABLE, "init": true }],
         "annotations": annotation_list([usual, of_setup, annotations]),
     })
+}
+
+/// Takes from a [`definition`] what keeps any caller from setting its variable and its parameter: `final` and the secret.
+pub fn remove_protection(definition: &mut Value) {
+    let annotations = definition["annotations"].as_array_mut().unwrap();
+    annotations.iter_mut().filter(|it| it["key"] == "final").for_each(|it| it["value"] = false.into());
+    annotations.iter_mut().filter(|it| it["key"] == "whisp-secrets").for_each(|it| it["value"] = json!([]));
+    definition["parameters"].as_array_mut().unwrap().push(json!({ "key": "SECRET", "value": "none", "init": true }));
 }
 
 /// The members of `objects` as a list of annotations, after one by which any failure of a direct call is an incident.

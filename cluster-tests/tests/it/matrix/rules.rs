@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     TIMEOUT,
-    function::{AFTER_CALLS, Behavior, DURING_CALL, INPUT, Setup, WORK},
+    function::{AFTER_CALLS, Behavior, DURING_CALL, INPUT, Setup, VARIABLE, WORK},
     readers::{self, assert_no_leak, read_all, viewer_has_read},
     tenant::{Role, Tenant},
     ways::{RULE, Way},
@@ -29,11 +29,13 @@ pub enum Rule {
     RefusedInputIsReported,
     FailedStartsHideCanaries,
     WorkCanBeCancelled,
+    ExceptionsAreFailuresForVisitors,
+    OutsideInputSetsNothing,
     PurgeLeavesNothing,
 }
 
 impl Rule {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::FailuresAreCounted,
         Self::KeysAreNoStrongerThanAllowed,
         Self::FailuresHideCanaries,
@@ -41,6 +43,8 @@ impl Rule {
         Self::RefusedInputIsReported,
         Self::FailedStartsHideCanaries,
         Self::WorkCanBeCancelled,
+        Self::ExceptionsAreFailuresForVisitors,
+        Self::OutsideInputSetsNothing,
         Self::PurgeLeavesNothing,
     ];
 
@@ -52,6 +56,9 @@ impl Rule {
                 Self::RefusedInputIsReported,
                 SequenceStep | AcceptedSequenceStep | ConductorStep | AcceptedConductorStep,
             ) => Some("A flow that was called with a key may override final parameters, as in OpenWhisk."),
+            (Self::ExceptionsAreFailuresForVisitors, _) if way.web_action().is_none() => {
+                Some("No visitor waits for the result.")
+            }
             _ => None,
         }
     }
@@ -65,6 +72,8 @@ impl Rule {
             Self::RefusedInputIsReported => refused_input_is_reported(tenant),
             Self::FailedStartsHideCanaries => failed_starts_hide_canaries(tenant),
             Self::WorkCanBeCancelled => work_can_be_cancelled(tenant),
+            Self::ExceptionsAreFailuresForVisitors => exceptions_are_failures_for_visitors(tenant),
+            Self::OutsideInputSetsNothing => outside_input_sets_nothing(tenant),
             Self::PurgeLeavesNothing => purge_leaves_nothing(tenant),
         }
     }
@@ -235,7 +244,7 @@ fn refused_input_is_reported(tenant: &Tenant<'_>) {
     let failures_before = incident_count(tenant, incident);
 
     let reply = tenant.way.send(tenant, Role::Owner, &json!({ "parameter": INPUT }), Behavior::Throws);
-    if !matches!(tenant.way, Way::Fire | Way::Feed | Way::Schedule | Way::MapItem) {
+    if !matches!(tenant.way, Way::Fire | Way::Schedule | Way::MapItem) {
         assert_eq!(reply.status, 400, "{}", reply.text);
         assert_eq!(Counts::read(tenant), before);
         return;
@@ -303,6 +312,46 @@ fn work_can_be_cancelled(tenant: &Tenant<'_>) {
     let (calls, usage) = (before.calls + runs, before.usage + runs);
     Counts { calls, usage, errors: before.errors + errors, listed_errors: before.listed_errors + errors }
         .expect(tenant);
+}
+
+/// The function has OpenWhisk's web rules, as if `wsk` had created it.
+fn exceptions_are_failures_for_visitors(tenant: &Tenant<'_>) {
+    let (records, input) = (tenant.records().len(), input_of(tenant, Role::Invoker));
+    let mut replies = vec![tenant.way.send(tenant, Role::Invoker, &input, Behavior::Throws)];
+    let url = format!("//api/v1/web/{}/default/{}", tenant.name, tenant.way.web_action().unwrap());
+    replies
+        .extend([".http", ".text"].map(|extension| tenant.api(Role::Visitor).post(&(url.clone() + extension), &input)));
+    tenant.await_records(records + replies.len());
+    for reply in replies {
+        assert_eq!(reply.status, 500, "{}", reply.text);
+        assert!(!["refused", "canary", "Error", "main"].iter().any(|text| reply.text.contains(text)), "{}", reply.text);
+    }
+}
+
+/// Without `final` and secrets, a caller with a key sets the variable, and nobody else sets it or the parameter.
+fn outside_input_sets_nothing(tenant: &mut Tenant<'_>) {
+    tenant.remove_protection();
+    let records = tenant.records().len();
+    let send = |name: &str| {
+        let mut input = input_of(tenant, Role::Owner);
+        input[name] = "sent".into();
+        tenant.way.send(tenant, Role::Owner, &input, Behavior::Throws)
+    };
+    let expected = if tenant.way.is_open() {
+        for name in ["VARIABLE", "parameter"] {
+            let reply = send(name);
+            assert_eq!(reply.status, 400, "{name}: {}", reply.text);
+        }
+        send("other");
+        VARIABLE
+    } else {
+        send("VARIABLE");
+        "sent"
+    };
+    tenant.await_records(records + tenant.way.attempts());
+    await_end(tenant);
+    assert_eq!(tenant.records().len(), records + tenant.way.attempts());
+    assert_eq!(tenant.received().pop().unwrap().variable, expected);
 }
 
 fn purge_leaves_nothing(tenant: &Tenant<'_>) {

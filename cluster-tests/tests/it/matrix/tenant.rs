@@ -35,6 +35,7 @@ pub struct Tenant<'a> {
     /// The keys that were rotated away.
     earlier_keys: Vec<String>,
     behavior: Mutex<Option<Behavior>>,
+    is_unprotected: bool,
     /// The responses to inputs, with the role of their senders.
     pub responses: Mutex<Vec<(Role, Reply)>>,
 }
@@ -46,9 +47,20 @@ impl<'a> Tenant<'a> {
         let owner = Api::new(nodes[0].address(), &owner_key);
         owner.put("/secrets/SECRET", &json!({ "value": SECRET })).expect(200);
         let [invoker_key, viewer_key] = ["invoker", "viewer"].map(|role| owner.create_key(role, role));
-        let (earlier_keys, behavior, responses) = Default::default();
-        let tenant =
-            Self { nodes, setup, way, name, owner_key, invoker_key, viewer_key, earlier_keys, behavior, responses };
+        let (earlier_keys, behavior, is_unprotected, responses) = Default::default();
+        let tenant = Self {
+            nodes,
+            setup,
+            way,
+            name,
+            owner_key,
+            invoker_key,
+            viewer_key,
+            earlier_keys,
+            behavior,
+            is_unprotected,
+            responses,
+        };
         tenant.deploy(Behavior::Throws);
         way.prepare(&tenant);
         tenant
@@ -90,9 +102,17 @@ impl<'a> Tenant<'a> {
     /// Leaves the function and its containers as they are if it has that `behavior` already.
     pub fn deploy(&self, behavior: Behavior) {
         if self.behavior.lock().unwrap().replace(behavior) != Some(behavior) {
-            let definition = function::definition(self.setup, behavior, self.way.annotations());
+            let mut definition = function::definition(self.setup, behavior, self.way.annotations());
+            if self.is_unprotected {
+                function::remove_protection(&mut definition);
+            }
             self.owner().put(&format!("/actions/{WORK}?overwrite=true"), &definition).expect(200);
         }
+    }
+
+    /// From the next deployment on, the function has neither `final` nor a secret.
+    pub fn remove_protection(&mut self) {
+        (self.is_unprotected, self.behavior) = (true, Mutex::default());
     }
 
     /// The records of the function, the oldest first.

@@ -18,7 +18,7 @@ pub const TRIGGER: &str = "event";
 pub const RULE: &str = "on-event";
 /// The first step of a sequence, and the action of a map that has a reducer.
 const PASS: &str = "pass";
-const PASS_CODE: &str = "function main({ input, authKey, succeeds }) { return { input, authKey, succeeds }; }";
+const PASS_CODE: &str = "function main({ __ow_headers, ...rest }) { return rest; }";
 /// Calls the function with its input, and ends with the function's result or error, as Composer's conductor does.
 const CONDUCTOR_CODE: &str = "function main({ $done, ...params }) {
     if (!$done) return { action: 'work', params, state: { $done: true } };
@@ -33,6 +33,8 @@ pub enum Way {
     Ordered,
     Web,
     Gateway,
+    WebSequenceStep,
+    WebConductorStep,
     SequenceStep,
     AcceptedSequenceStep,
     ConductorStep,
@@ -48,7 +50,7 @@ pub enum Way {
 
 impl Way {
     /// The slowest come first.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 19] = [
         Self::MapItem,
         Self::Reducer,
         Self::Retry,
@@ -60,6 +62,8 @@ impl Way {
         Self::AcceptedConductorStep,
         Self::SequenceStep,
         Self::AcceptedSequenceStep,
+        Self::WebConductorStep,
+        Self::WebSequenceStep,
         Self::Web,
         Self::Gateway,
         Self::Blocking,
@@ -71,7 +75,7 @@ impl Way {
     /// What the function needs to be run in this way.
     pub fn annotations(self) -> Value {
         match self {
-            Self::Web | Self::Gateway => json!({ "web-export": true }),
+            Self::Web | Self::Gateway => json!({ "web-export": true, "protect-parameters": true }),
             Self::Retry => json!({ "retry": { "max": 1, "backoff": "1h" } }),
             Self::Redrive => json!({ "retry": { "max": 0 } }),
             _ => json!({}),
@@ -83,16 +87,32 @@ impl Way {
         if matches!(self, Self::Retry | Self::Redrive) { 2 } else { 1 }
     }
 
+    /// The web action whose response a visitor waits for.
+    pub fn web_action(self) -> Option<&'static str> {
+        match self {
+            Self::Web | Self::Gateway => Some(WORK),
+            Self::WebSequenceStep | Self::WebConductorStep => Some(FLOW),
+            _ => None,
+        }
+    }
+
+    /// Whether anybody can send the input, without a key.
+    pub fn is_open(self) -> bool {
+        self.web_action().is_some() || self == Self::Feed
+    }
+
     /// Whether the function gets the key for actions of an owner, whoever has sent its input.
     pub fn runs_as_owner(self) -> bool {
-        matches!(self, Self::Web | Self::Gateway | Self::Feed | Self::Schedule)
+        self.is_open() || self == Self::Schedule
     }
 
     /// The kind and the name of the incident that a failure opens.
     pub fn incident(self) -> (&'static str, &'static str) {
         match self {
             Self::Blocking | Self::Web | Self::Gateway => ("calls", WORK),
-            Self::SequenceStep | Self::ConductorStep => ("calls", FLOW),
+            Self::SequenceStep | Self::ConductorStep | Self::WebSequenceStep | Self::WebConductorStep => {
+                ("calls", FLOW)
+            }
             Self::AcceptedSequenceStep | Self::AcceptedConductorStep => ("work", FLOW),
             Self::NonBlocking | Self::Delayed | Self::Ordered | Self::Retry | Self::Redrive => ("work", WORK),
             Self::Fire | Self::Feed | Self::Schedule | Self::MapItem | Self::Reducer => ("work", WORK),
@@ -120,22 +140,26 @@ impl Way {
             wait::until(TIMEOUT, "the feed action", || {
                 owner.get(&format!("//api/v1/namespaces/{action}")).status == 200
             });
-            put_trigger(json!([{ "key": "feed", "value": format!("/whisk.system/{}", self.feed_action()) }]));
+            let feed = json!({ "key": "feed", "value": format!("/whisk.system/{}", self.feed_action()) });
+            put_trigger(json!([feed, { "key": "protect-parameters", "value": true }]));
             self.feed(tenant).succeeds("CREATE", &parameters);
         };
+        let of_flow = if self.is_open() { Self::Web.annotations() } else { json!({}) };
         match self {
             Self::Blocking | Self::NonBlocking | Self::Ordered | Self::Web | Self::Retry | Self::Redrive => {}
             Self::Delayed | Self::MapItem => {}
             Self::Reducer => put(PASS, "function main() { return {}; }", json!({})),
             Self::Gateway => _ = crate::gateway::add(&owner, "/shop", "POST /orders", WORK, "json").expect(200),
-            Self::SequenceStep | Self::AcceptedSequenceStep => {
+            Self::SequenceStep | Self::AcceptedSequenceStep | Self::WebSequenceStep => {
                 put(PASS, PASS_CODE, json!({}));
                 let exec = json!({ "kind": "sequence", "components": [format!("/_/{PASS}"), format!("/_/{WORK}")] });
-                let sequence = json!({ "exec": exec, "annotations": annotation_list([]) });
+                let sequence = json!({ "exec": exec, "annotations": annotation_list([of_flow]) });
                 owner.put(&format!("/actions/{FLOW}"), &sequence).expect(200);
             }
-            Self::ConductorStep | Self::AcceptedConductorStep => {
-                put(FLOW, CONDUCTOR_CODE, json!({ "conductor": true }))
+            Self::ConductorStep | Self::AcceptedConductorStep | Self::WebConductorStep => {
+                let mut annotations = of_flow;
+                annotations["conductor"] = true.into();
+                put(FLOW, CONDUCTOR_CODE, annotations);
             }
             Self::Fire => put_trigger(json!([])),
             Self::Feed => put_feed(json!({})),
@@ -181,6 +205,9 @@ impl Way {
             }
             // A caller's key changes nothing in the response, so a visitor could get it too.
             Self::Web => (Role::Visitor, api.post(&format!("//api/v1/web/{namespace}/default/{WORK}.json"), input)),
+            Self::WebSequenceStep | Self::WebConductorStep => {
+                (Role::Visitor, visitor.post(&format!("//api/v1/web/{namespace}/default/{FLOW}.json"), input))
+            }
             Self::Gateway => (Role::Visitor, visitor.post(&format!("//api/{namespace}/shop/orders"), input)),
             Self::SequenceStep | Self::ConductorStep => call(&format!("/actions/{FLOW}?blocking=true")),
             Self::AcceptedSequenceStep | Self::AcceptedConductorStep => call(&format!("/actions/{FLOW}")),
