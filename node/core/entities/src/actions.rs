@@ -240,6 +240,9 @@ impl Entities {
             let action = action.clone();
             self.reading_twice(move |entities| entities.check_named_secrets(&action)).await?;
         }
+        if let Some(package) = package.clone().filter(|_| published::is_open(&action)) {
+            self.reading_twice(move |entities| published::check_package(&entities.0.meta, &package)).await?;
+        }
         let mut blobs = self.new_blobs(&action, delivery, replaced_build, parts.layer).await?;
         let code = match code {
             PlannedCode::None => None,

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use protocol::{
+    FullyQualifiedName, annotations,
     app::{App, ingress::AppAccess},
-    entity::{Action, Exec},
+    entity::{Action, Entity, Exec},
 };
 use whisp_jobs::archive::listing::{self, ListedFile};
 use whisp_plan::{
@@ -17,7 +18,7 @@ use whisp_plan::{
 use whisp_public_api::settings::{Annotated, Subject, protection};
 
 use super::build::source_of;
-use crate::{EntityError, rollouts::is_app};
+use crate::{EntityError, Source, rollouts::is_app};
 
 const MAX_IGNORE_BYTES: u64 = 1 << 20;
 
@@ -31,6 +32,19 @@ pub(super) fn check_annotations(action: &Action) -> Result<(), EntityError> {
     let subject = Subject { is_complete: true, ..Subject::new(entity, &action.annotations) };
     let refusal = protection::refusals(&subject).next();
     refusal.map_or(Ok(()), |(_, text)| Err(EntityError::bad_request(text)))
+}
+
+/// Whether anyone may call `action`.
+pub(super) fn is_open(action: &Action) -> bool {
+    annotations::is_web_exported(&action.annotations) && annotations::required_web_auth(&action.annotations).is_none()
+}
+
+/// Checks the package of an action that [`is_open`]. An earlier release may have stored one that asks for a login.
+pub(super) fn check_package(source: &impl Source, name: &FullyQualifiedName) -> Result<(), EntityError> {
+    let Some((_, Entity::Package(package))) = source.entity(name)? else { return Ok(()) };
+    let subject = Subject::new(Annotated::Package, &package.annotations);
+    let refusal = protection::refusals(&subject).next();
+    refusal.map_or(Ok(()), |(_, text)| Err(EntityError::bad_request(format!("Update the package '{name}'. {text}"))))
 }
 
 /// Checks the new `code` of an app that will have this `access`.
