@@ -83,14 +83,14 @@ fn a_site_obeys_its_rules_and_a_deployment_names_the_others() {
         "site/_redirects",
         "/old/* /:splat 302\n/ /de 302! Language=de\nhttp://built.localhost/own /\n/app/* / 200\n",
     );
-    user.write("site/_headers", "/*\n  X-Frame-Options: DENY\n  Basic-Auth: me:hunter2\n");
+    user.write("site/_headers", "/*\n  X-Frame-Options: DENY\n  ETag: hunter2\n");
     let build = ["--build", "mkdir out && cp index.html _* out && echo /generated >>out/_redirects", "--static", "out"];
     for (app, flags, own_status) in [("plain", &[][..], 404), ("built", &build[..], 301)] {
         let finished = user.run(&[&["app", "deploy", app, "site"], flags].concat());
         assert_eq!(finished.code, 0, "{finished:#?}");
-        let counts = ["_redirects:2: ", "_headers:3: ", "PROTECTS NOTHING", "hunter2", "_redirects:5: "]
+        let counts = ["_redirects:2: ", "_headers:3: ", "hunter2", "_redirects:5: "]
             .map(|said| finished.stderr.matches(said).count());
-        assert_eq!(counts, [1, 1, 1, 0, usize::from(app == "built")], "{finished:#?}");
+        assert_eq!(counts, [1, 1, 0, usize::from(app == "built")], "{finished:#?}");
 
         let visitor = Visitor::new(node.address(), app);
         assert_eq!(visitor.get("/old//a?b=1").headers()["location"], "/a?b=1");
@@ -98,12 +98,66 @@ fn a_site_obeys_its_rules_and_a_deployment_names_the_others() {
         assert_eq!(visitor.get("/_headers").status(), 404);
         let page = visitor.get("/app/users");
         assert_eq!(page.headers()["x-frame-options"], "DENY");
-        assert!(!page.headers().contains_key("basic-auth"));
         assert_eq!(text(page), "200 page");
     }
     user.json(&["api", "create", "/shop", "/{proxy+}", "any", "plain"]);
     let redirect = Visitor::new(node.address(), "gateway").get("/api/tester/shop/old/a");
     assert_eq!(redirect.headers()["location"], "/api/tester/shop/a");
+}
+
+#[test]
+fn a_site_that_asks_for_a_login_is_never_public() {
+    let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    let headers = "/*\n  Basic-Auth: team:hunter2\n";
+    user.write("wiki/index.html", "salaries");
+    user.write("wiki/_headers", headers);
+    user.write("manifest.yaml", "apps: {wiki: {source: wiki}}");
+    user.write("built/index.html", "salaries");
+    let build = "mkdir out && cp index.html out && echo '/* 200! Role=staff' >out/_redirects";
+    for (command, position) in [
+        (&["app", "deploy", "wiki", "wiki"][..], "_headers:2 "),
+        (&["app", "deploy", "wiki", "wiki", "--dry-run"], "_headers:2 "),
+        (&["deploy", "--dry-run"], "_headers:2 "),
+        (&["app", "deploy", "wiki", "built", "--build", build, "--static", "out"], "out/_redirects:1 "),
+    ] {
+        let run = user.run(command);
+        assert!(run.code != 0 && run.stderr.contains(position) && run.stderr.contains("--access team"), "{run:#?}");
+        assert!(!run.stderr.contains("hunter2"), "{run:#?}");
+    }
+    let by_api = site(pages("salaries").file("dist/_headers", 0o644, headers), json!({ "dir": "dist" }));
+    assert!(api.put("/actions/wiki", &by_api).expect(400)["error"].to_string().contains("dist/_headers:2 "));
+    api.get("/actions/wiki").expect(404);
+
+    user.ok(&["app", "deploy", "wiki", "wiki", "--access", "private"]);
+    user.ok(&["app", "deploy", "wiki", "wiki"]);
+    assert_eq!(Visitor::new(node.address(), "wiki").get("/").status(), 401);
+    assert!(user.fails(1, &["app", "deploy", "wiki", "wiki", "--access", "public"]).contains("_headers:2 "));
+}
+
+#[test]
+fn a_site_publishes_a_dump_only_by_its_name() {
+    let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
+    let user = ClientCommand::new(&node);
+    for name in ["index.html", "backup.sql", "terraform.tfstate", "secrets.json"] {
+        user.write(&format!("site/{name}"), "content");
+    }
+    let status = |app: &str, path: &str| Visitor::new(node.address(), app).get(path).status().as_u16();
+    let run = user.run(&["app", "deploy", "plain", "site"]);
+    for name in ["backup.sql", "terraform.tfstate", "secrets.json"] {
+        assert!(run.code == 0 && run.stderr.contains(name), "{run:#?}");
+        assert_eq!(status("plain", &format!("/{name}")), 404);
+    }
+    let built =
+        ["app", "deploy", "built", "site", "--build", "mkdir out && cp index.html *.sql out", "--static", "out"];
+    let run = user.run(&built);
+    assert!(run.code != 0 && run.stderr.contains("could download `out/backup.sql`"), "{run:#?}");
+    node.api().get("/actions/built").expect(404);
+
+    user.write("site/.whispignore", "!backup.sql\n");
+    user.ok(&built);
+    user.ok(&["app", "deploy", "plain", "site"]);
+    assert_eq!([status("built", "/backup.sql"), status("plain", "/backup.sql")], [200, 200]);
 }
 
 mod slow {

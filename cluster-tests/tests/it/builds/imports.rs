@@ -47,7 +47,7 @@ fn functions_get_their_files_and_share_their_locked_packages() {
         lib/version.js: module.exports = require('tiny');
         f/a.js: function main() { return { tiny: require('../lib/version'), rate: require('../generated/rate.json') } }
         f/b.js: import tiny from 'tiny'; export const main = () => ({ tiny });
-        f/careless.js: exports.main = () => ({ secrets: require('../secrets.json'), lost: require('./lost') });
+        f/careless.js: exports.main = () => ({ lost: require('./lost') });
         f/plain.js: function main() { return {} }
         requirements.txt: tiny
         lib/rates.py: RATE = 3
@@ -64,10 +64,12 @@ fn functions_get_their_files_and_share_their_locked_packages() {
     assert_eq!(layer("a"), layer("b"));
     assert_eq!(api.get("/actions/plain").expect(200)["exec"]["code"], "function main() { return {} }\n");
 
-    println!("a secret stays on the machine, and each import that will fail is named");
-    assert!(printed.contains("f/careless.js:1: `secrets.json` is not uploaded"), "{printed}");
+    println!("each import that will fail is named, and one of a secret is refused");
+    write(&user, "f/leaky.js: exports.main = () => require('../secrets.json');");
+    let refusal = user.fails(2, &["action", "create", "leaky", "f/leaky.js"]);
+    assert!(refusal.contains("f/leaky.js:1 names `secrets.json`"), "{refusal}");
     assert!(printed.contains("f/careless.js:1: the import `./lost` is not a file of the project"), "{printed}");
-    let names = uploaded_names(&api, "careless");
+    let names = uploaded_names(&api, "a");
     assert!(!names.iter().any(|name| name.contains("secrets") || name.contains(".env")), "{names:?}");
 
     println!("a change redeploys only the functions that import it");

@@ -94,3 +94,24 @@ fn a_dry_run_finds_a_missing_secret_in_any_credential_of_a_feed() {
     let run = user.run(&words("deploy --dry-run"));
     assert!(run.code != 0 && run.stderr.contains("has no secret MISSING"), "{run:#?}");
 }
+
+#[test]
+fn a_function_that_asks_for_a_login_which_whisp_lacks_never_becomes_public() {
+    let (node, user) = start();
+    let api = node.api();
+    let action = "{function: echo.js, web: true, annotations: {web-secure: true}}";
+    user.write("manifest.yaml", format!("packages: {{shop: {{actions: {{list: {action}}}}}}}"));
+    for command in ["deploy --dry-run", "deploy"] {
+        let run = user.run(&words(command));
+        assert!(run.code != 0 && run.stderr.contains("'web-secure' is not supported"), "{run:#?}");
+    }
+    let annotations = json!([{ "key": "require-whisk-auth", "value": "a long secret" }]);
+    api.put("/packages/shop", &json!({ "annotations": annotations })).expect(400);
+    api.get("/packages/shop").expect(404);
+
+    // The annotation is harmless until an update exports the action.
+    user.ok(&words("action create list echo.js -a require-adobe-auth true"));
+    let run = user.run(&words("action update list --web true"));
+    assert!(run.code != 0 && run.stderr.contains("'require-adobe-auth' is not supported"), "{run:#?}");
+    user.ok(&words("action update list --web true --web-secure true"));
+}

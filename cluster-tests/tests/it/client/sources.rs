@@ -36,7 +36,7 @@ fn a_folder_is_zipped_and_runs() {
 
     let created = user.run(&words("action create app app"));
     assert_eq!((created.code, created.stdout.as_str()), (0, "ok: created action app\n"), "{created:?}");
-    assert!(created.stderr.lines().count() == 1 && created.stderr.contains("shared', which a link"), "{created:?}");
+    assert!(created.stderr.contains("shared', which a link") && created.stderr.contains("lacks .env;"), "{created:?}");
     let files = ["alias.js", "index.js", "lib", "noise", "shared"];
     let expected = json!({ "files": files, "values": ["inside", "outside"], "noise": 256 << 10 });
     assert_eq!(user.json(&words("action invoke app -r")), expected);
@@ -54,4 +54,38 @@ fn a_folder_is_zipped_and_runs() {
     // The size is checked before any request.
     fs::File::create(user.home().join("huge.zip")).unwrap().set_len(37 << 20).unwrap();
     assert!(user.fails(2, &words("action create huge huge.zip --native -v")).contains("limit of 36 MB"));
+}
+
+#[test]
+fn a_key_leaves_the_machine_only_by_its_name() {
+    let (node, user) = super::start();
+    let stored = |name: &str| {
+        user.ok(&["action", "get", name, "--save-as", &format!("{name}.zip")]);
+        let path = user.home().join(format!("{name}.zip"));
+        let zip = zip::ZipArchive::new(fs::File::open(&path).unwrap()).unwrap();
+        fs::remove_file(path).unwrap();
+        zip.file_names().map(|name| name.unwrap().into_owned()).collect::<Vec<_>>().join(" ")
+    };
+    for name in ["job/deploy.pem", "job/.ssh/id_ed25519", "shared/sign.pem"] {
+        user.write(name, "-----BEGIN PRIVATE KEY-----\nAAAA\n");
+    }
+    user.write("job/index.js", "exports.main = () => ({}) // 'deploy.pem'");
+    let created = user.run(&words("action create job job"));
+    assert!(created.code == 0 && created.stderr.contains("lacks .ssh, deploy.pem;"), "{created:?}");
+    assert_eq!(stored("job"), "index.js");
+
+    user.write("job/index.js", "exports.main = () => ({ key: require('fs').readFileSync('deploy.pem') })");
+    let refusal = user.fails(2, &words("action update job job"));
+    for said in ["index.js:1 names `deploy.pem`", "whisp secret set", "`!deploy.pem`"] {
+        assert!(refusal.contains(said), "{refusal}");
+    }
+    assert_eq!(node.api().get("/actions/job").expect(200)["version"], "0.0.1");
+
+    user.write("job/.whispignore", "!deploy.pem");
+    user.write("manifest.yaml", "packages: {default: {actions: {all: {function: job, include: [[shared/sign.pem]]}}}}");
+    let refused = user.run(&words("deploy --no-check"));
+    assert!(refused.code != 0 && refused.stderr.contains("`!shared/sign.pem`"), "{refused:?}");
+    user.write(".whispignore", "!shared/sign.pem");
+    user.ok(&words("deploy --no-check"));
+    assert_eq!(stored("all"), "deploy.pem index.js shared/sign.pem");
 }

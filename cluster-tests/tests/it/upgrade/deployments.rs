@@ -42,8 +42,13 @@ mod slow {
         let package = r#"{"engines": {"node": ">=98"}, "scripts": {"build": "cp mark made", "start": "node a.js"}}"#;
         let server = "const { readFileSync } = require('fs'); readFileSync('signing.key');
             require('http').createServer((_, response) => response.end(readFileSync('made'))).listen(3000);";
-        let files =
-            [("package.json", package), ("a.js", server), ("signing.key", "k"), (".npmrc", "engine-strict=true")];
+        let files = [
+            ("package.json", package),
+            ("a.js", server),
+            ("signing.key", "k"),
+            (".whispignore", "!signing.key"),
+            (".npmrc", "engine-strict=true"),
+        ];
         deploy_at_every_stage(&files, &[], Some(">=98"));
     }
 
