@@ -47,6 +47,28 @@ pub(super) fn check_partitions(postgres: &Postgres) {
     }
 }
 
+#[test]
+fn a_later_partition_with_another_identity_fires_no_false_values() {
+    let Some(postgres) = Postgres::start() else { return };
+    let node = start_node();
+    postgres.sql(
+        "CREATE TABLE whole (id int PRIMARY KEY, body text) PARTITION BY LIST (id);
+         ALTER TABLE whole REPLICA IDENTITY FULL;
+         CREATE TABLE keyed (id int PRIMARY KEY, code int NOT NULL) PARTITION BY LIST (id)",
+    );
+    let feed = TestFeed::create(&node, "rows", FEED, &parameters(&postgres, json!({"tables": "whole, keyed"})));
+    postgres.sql(
+        "CREATE TABLE whole_1 PARTITION OF whole DEFAULT;
+         CREATE TABLE keyed_1 PARTITION OF keyed DEFAULT;
+         CREATE UNIQUE INDEX codes ON keyed_1 (code);
+         ALTER TABLE keyed_1 REPLICA IDENTITY USING INDEX codes;
+         INSERT INTO whole VALUES (1, 'a'); DELETE FROM whole;
+         INSERT INTO keyed VALUES (2, 7); DELETE FROM keyed",
+    );
+    assert_eq!(in_order(feed.wait_for_fires(3))[1]["old"], json!({"id": 1}));
+    assert_contains(&feed.wait_for_failures(1)[0], "its partition does not log the table's key");
+}
+
 mod slow {
     use super::*;
 

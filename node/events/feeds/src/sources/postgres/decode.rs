@@ -14,6 +14,8 @@ use crate::source::{Event, MAX_PAYLOAD};
 
 /// 2000-01-01 in Unix microseconds.
 const POSTGRES_EPOCH_US: i64 = 946_684_800_000_000;
+/// `REPLICA IDENTITY FULL` in a relation message.
+const FULL_IDENTITY: u8 = b'f';
 
 pub(super) struct Decoder {
     parser: LogicalReplicationParser,
@@ -22,6 +24,8 @@ pub(super) struct Decoder {
     primary_keys: HashMap<u32, Vec<String>>,
     /// The formats of user-defined types, by OID.
     formats: HashMap<u32, Format>,
+    /// The table of the previous message, if that described one without a full replica identity.
+    just_described: Option<u32>,
     transaction: Option<Transaction>,
     progress: Progress,
 }
@@ -32,6 +36,8 @@ struct Table {
     columns: Vec<Column>,
     /// See [`key_columns`].
     key_columns: Vec<usize>,
+    /// A partition logs only a key, and the server sends null for its other columns even if the table's identity is full.
+    has_key_only_partition: bool,
 }
 
 struct Column {
@@ -70,6 +76,7 @@ impl Decoder {
             tables: HashMap::new(),
             primary_keys: HashMap::new(),
             formats: HashMap::new(),
+            just_described: None,
             transaction: None,
             progress,
         }
@@ -134,6 +141,7 @@ impl Decoder {
             (Err(_), Some(b'Y' | b'O')) => return Ok(Vec::new()),
             (Err(cause), _) => return Err(format!("the server sent an invalid pgoutput message: {cause}")),
         };
+        self.note_partition(data);
         let mut changes = Vec::new();
         match message {
             Message::Begin { final_lsn, timestamp, xid } => {
@@ -158,8 +166,16 @@ impl Decoder {
                     is_key: column.is_key(),
                     name: column.name,
                 });
-                let table = Table { schema: namespace, name: relation_name, columns: columns.collect(), key_columns };
+                let table = Table {
+                    schema: namespace,
+                    name: relation_name,
+                    columns: columns.collect(),
+                    key_columns,
+                    // The server describes the table again before the first change of each partition.
+                    has_key_only_partition: self.tables.get(&relation_id).is_some_and(|it| it.has_key_only_partition),
+                };
                 self.tables.insert(relation_id, table);
+                self.just_described = (replica_identity != FULL_IDENTITY).then_some(relation_id);
             }
             Message::Insert { relation_id, tuple } => {
                 changes.push(Ok(Change { new: Some(tuple), ..Change::new("insert", relation_id) }));
@@ -178,6 +194,18 @@ impl Decoder {
             _ => {}
         }
         Ok(changes)
+    }
+
+    /// A change names the published table. Only the first change of a partition reveals that partition, whose description
+    /// comes directly before it.
+    fn note_partition(&mut self, message: &[u8]) {
+        if let Some(partition) = self.just_described.take()
+            && matches!(message.first(), Some(b'I' | b'U' | b'D'))
+            && let Some(root) = table_id(message).filter(|id| *id != partition)
+            && let Some(root) = self.tables.get_mut(&root)
+        {
+            root.has_key_only_partition = true;
+        }
     }
 
     fn format(&self, type_id: u32) -> Format {
@@ -205,9 +233,17 @@ fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -
     payload.string("operation", change.operation);
     payload.string("schema", &table.schema);
     payload.string("table", &table.name);
+    let old_row = change.old.as_ref().filter(|row| !change.old_is_key || has_key(table, row));
+    if old_row.is_none() && change.old.is_some() && change.new.is_none() {
+        return Err("its partition does not log the table's key; give both the same replica identity".into());
+    }
     let old = |at: usize| {
-        let value = change.old.as_ref()?.columns.get(at)?;
-        (!value.is_unchanged() && (table.columns[at].is_key || !change.old_is_key)).then_some(value)
+        let value = old_row?.columns.get(at)?;
+        let is_logged = match change.old_is_key {
+            true => table.columns[at].is_key,
+            false => !(table.has_key_only_partition && value.is_null()),
+        };
+        (is_logged && !value.is_unchanged()).then_some(value)
     };
     let mut keys: Vec<Option<String>> = Vec::new();
     if let Some(row) = &change.new {
@@ -221,7 +257,7 @@ fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -
             payload.raw("unchanged", &serde_json::json!(unchanged).to_string());
         }
     }
-    if change.old.is_some() {
+    if old_row.is_some() {
         payload.raw("old", &object(table, old)?);
         keys.push(row_key(table, old));
     }
@@ -238,6 +274,12 @@ fn fire(change: &Change, table: &Table, transaction: &Transaction, index: u64) -
     keys.dedup();
     let keys: Vec<String> = keys.into_iter().collect::<Option<_>>().unwrap_or_default();
     Ok(if keys.is_empty() { Event::Fire(payload) } else { Event::KeyedFire(payload, keys) })
+}
+
+/// Whether `row` has the table's replica identity. Its columns cannot be null, so a null is one that was not logged.
+fn has_key(table: &Table, row: &TupleData) -> bool {
+    let mut key = table.columns.iter().zip(&row.columns).filter(|(column, _)| column.is_key).peekable();
+    key.peek().is_some() && key.all(|(_, value)| !value.is_null())
 }
 
 /// The texts of the row's key columns, separated by commas. `None` unless it has them all.
