@@ -5,6 +5,7 @@ mod checks;
 mod compatibility;
 mod deploy;
 mod dev;
+mod digests;
 mod export;
 mod feeds;
 mod history;

@@ -130,12 +130,10 @@ fn code_comes_back_as_it_went() {
     user.action("a", &plain());
     assert_eq!(user.action("a", &json!({}))["exec"]["code"], "function main() {}");
 
-    let docker = user.action(
-        "d",
-        &json!({"exec": {"kind": "blackbox", "image": format!("openwhisk/dockerskeleton@sha256:{}", "ab".repeat(32)), "code": " "}}),
-    );
-    assert_eq!(docker["exec"], json!({"kind": "blackbox", "image": "openwhisk/dockerskeleton", "binary": false}));
-    assert_eq!(user.delete("actions/d").ok()["exec"]["image"], "openwhisk/dockerskeleton");
+    let pinned = format!("openwhisk/dockerskeleton@sha256:{}", "ab".repeat(32));
+    let docker = user.action("d", &json!({"exec": {"kind": "blackbox", "image": pinned, "code": " "}}));
+    assert_eq!(docker["exec"], json!({"kind": "blackbox", "image": pinned, "binary": false}));
+    assert_eq!(user.delete("actions/d").ok()["exec"]["image"], pinned);
 }
 
 #[test]

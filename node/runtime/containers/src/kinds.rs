@@ -164,8 +164,7 @@ impl Kinds {
         Self { executables_only: kinds, ..self }
     }
 
-    /// Says whether the node pulls images itself. Blackbox actions then keep the digest of their image, and an invalid
-    /// reference is refused with its cause.
+    /// Says whether the node pulls images itself. An invalid reference is then refused with its cause.
     pub fn with_image_pulls(self, pulls_images: bool) -> Self {
         Self { pulls_images, ..self }
     }
@@ -220,7 +219,8 @@ impl exec::Kinds for Kinds {
 
     fn image(&self, text: &str) -> Option<Result<String, String>> {
         let check = || text.parse::<Reference>().map(|_| text.to_owned()).map_err(|cause| cause.to_string());
-        self.pulls_images.then(check)
+        // OpenWhisk's rules drop a digest, and the action would run whichever image has the tag.
+        (self.pulls_images || text.contains('@')).then(check)
     }
 }
 

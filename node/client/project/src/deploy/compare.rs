@@ -99,8 +99,7 @@ pub(super) fn executable(action: &Action, kind: &str, stored: &Stored) -> Vec<St
     let exec = &stored.exec;
     let (code, stored_code) = (action.code.as_deref().unwrap_or_default(), exec["code"].as_str().unwrap_or_default());
     let stored_kind = exec["kind"].as_str().unwrap_or_default();
-    // Hosts drop an image's digest, blank code of an image, and the whitespace in base64.
-    let image = action.image.as_deref().and_then(|image| image.split('@').next());
+    // Hosts drop blank code of an image, and the whitespace in base64.
     let compact = |text: &str| text.split_ascii_whitespace().collect::<String>();
     let is_normalized = exec["binary"] == true || stored_code.is_empty();
     let differences = [
@@ -108,7 +107,7 @@ pub(super) fn executable(action: &Action, kind: &str, stored: &Stored) -> Vec<St
             "runtime",
             kind.strip_suffix("default").map_or(kind != stored_kind, |family| !stored_kind.starts_with(family)),
         ),
-        ("image", image != exec["image"].as_str().and_then(|image| image.split('@').next())),
+        ("image", action.image.as_deref() != exec["image"].as_str()),
         ("code", code != stored_code && !(is_normalized && compact(code) == compact(stored_code))),
         ("main", action.main.as_deref() != exec["main"].as_str()),
     ];
