@@ -463,7 +463,8 @@ function setContext() {
 function showEnvironment() {
     environmentSeen = true;
     setContext();
-    defineProperty(process, 'env', { value: env, writable: true, enumerable: true, configurable: true });
+    const value = listens ? require('./concurrent.js').withOwnVariables(env) : env;
+    defineProperty(process, 'env', { value, writable: true, enumerable: true, configurable: true });
 }
 
 // As the package `serialize-error` does: an error's name, message and stack besides its own fields, without cycles.
@@ -624,7 +625,7 @@ defineProperty(process, Symbol.for('whisp.env'), { value: env });
 defineProperty(process, 'env', {
     get() {
         showEnvironment();
-        return env;
+        return process.env;
     },
     set(value) {
         showEnvironment();

@@ -145,6 +145,25 @@ async function main({ name, fail }) {
 }";
 
 #[test]
+fn each_activation_keeps_its_own_variables() {
+    let node = start();
+    let code = "
+const { env } = process
+async function main(args) {
+    env.SHARED = 'before'
+    env.SHARED = 'after'
+    await gate()
+    const child = require('child_process').execSync('echo $__OW_ACTIVATION_ID $SHARED').toString().trim()
+    return { read: env.__OW_ACTIVATION_ID, copied: { ...process.env }.__OW_ACTIVATION_ID, child }
+}";
+    put(&node.api(), "ids", "nodejs:default", code, 3, 60_000);
+    for record in invoke_together(&node, "ids", 3) {
+        let id = record["activationId"].as_str().unwrap();
+        assert_eq!(*result(&record), json!({ "read": id, "copied": id, "child": format!("{id} after") }));
+    }
+}
+
+#[test]
 fn interleaved_logs_reach_their_own_records() {
     let node = start();
     let api = node.api();
