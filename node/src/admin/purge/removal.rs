@@ -14,6 +14,7 @@ use protocol::{
     EntityName, Revision, codec,
     command::{Condition, MetaKey, MetaOp, MetaTxn, ShardOp, ShardReply},
     delay::DelayedSelection,
+    document::Table,
     entity::Collection,
     level::{Feature, FeatureLevel},
     peer::leader::Which,
@@ -172,7 +173,8 @@ fn next_batch(meta: &MetaReader, namespace: &EntityName) -> Result<MetaTxn, Enti
         }
     }
     let mut txn = MetaTxn::default();
-    for (table, _) in PLAIN_TABLES {
+    // The access of a failed first deployment has no app to go with. It is counted as a part of its rollout log.
+    for table in [Table::APP_INGRESS].into_iter().chain(PLAIN_TABLES.map(|(table, _)| table)) {
         meta.visit_documents(table, &format!("{namespace}/"), &mut |key, stored| {
             delete(&mut txn, MetaKey::Document(table, key), stored.revision);
             if txn.ops.len() < BATCH_KEYS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -64,6 +64,20 @@ fn an_app_stays_closed_until_it_is_opened_by_name() {
 }
 
 #[test]
+fn the_access_of_a_failed_first_deployment_holds_for_the_next() {
+    let node = start("");
+    let user = ClientCommand::new(&node);
+    user.write("site/index.html", "secret");
+    user.write("broken/server.js", "process.exit(3); server.listen(process.env.PORT);");
+    for (app, flags, status) in [("wiki", "", 401), ("blog", " --access public", 200)] {
+        assert_ne!(user.run(&words(&format!("app deploy {app} broken --access private"))).code, 0);
+        node.api().get(&format!("/actions/{app}")).expect(404);
+        user.ok(&words(&format!("app deploy {app} site{flags}")));
+        assert_eq!(client(&node, app, "").get("//").status, status, "{app}");
+    }
+}
+
+#[test]
 fn a_copy_inherits_the_access_and_deployments_print_it() {
     let node = start("");
     let (api, user) = (node.api(), ClientCommand::new(&node));

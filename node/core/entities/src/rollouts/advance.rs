@@ -4,6 +4,7 @@ use std::{cmp::Reverse, ops::ControlFlow};
 
 use protocol::{
     EntityName, FullyQualifiedName,
+    app::ingress::{AppAccess, Ingress},
     command::{MetaKey, MetaOp, MetaTxn},
     document::{Document, Table},
     entity::history::Canary,
@@ -17,7 +18,7 @@ use super::{
     or_default_if_deleted,
 };
 use crate::{
-    DiskUse, Entities, EntityError, Source, uploads,
+    DiskUse, Entities, EntityError, Source, ingress, uploads,
     versions::{Versions, archived},
 };
 
@@ -94,6 +95,7 @@ impl Entities {
         let Some(Canary { stable, .. }) = versions.edit.history.canary.take() else {
             let mut txn = versions.into_txn();
             self.trim_orphans(&name.path.namespace, &mut txn)?;
+            self.keep_restriction(&name, &mut txn)?;
             // Deleting the action deletes its log, so this must come before the log is written.
             txn.ops.splice(..0, [MetaKey::Entity(name.clone()), MetaKey::Code(name)].map(MetaOp::Delete));
             return Ok(txn);
@@ -104,6 +106,14 @@ impl Entities {
         let mut txn = versions.into_txn();
         txn.ops.insert(0, MetaOp::Reinstate { action: name, revision: stable.revision, updated_ms: action.updated_ms });
         Ok(txn)
+    }
+
+    /// Writes back the settings of a closed app that `txn` deletes, so that the next attempt is not public. They last as
+    /// long as the log.
+    fn keep_restriction(&self, name: &FullyQualifiedName, txn: &mut MetaTxn) -> Result<(), EntityError> {
+        let settings = ingress::of_existing(&self.0.meta, name)?;
+        txn.ops.extend((settings.access != AppAccess::Public).then(|| settings.put(&name.to_string())));
+        Ok(())
     }
 
     /// Makes room for one more log without an action.
@@ -123,7 +133,7 @@ impl Entities {
             orphans += 1;
             if orphans > MAX_ORPHANS {
                 txn.conditions.push(StoredRollouts::unchanged(&key, Some(revision)));
-                txn.ops.push(StoredRollouts::delete(&key));
+                txn.ops.extend([StoredRollouts::delete(&key), Ingress::delete(&key)]);
             }
         }
         Ok(())
