@@ -14,5 +14,6 @@ pub(super) mod monitors;
 pub(super) mod ordered_calls;
 pub(super) mod respond;
 pub(super) mod roles;
+pub(super) mod task_commands;
 pub(super) mod traces;
 pub(super) mod visible;

@@ -76,3 +76,29 @@ fn a_command_runs_in_its_app_beside_a_long_task_that_is_then_cancelled() {
     let attached = user.run(&["app", "attach", "shop", &long]);
     assert_eq!((attached.code, attached.stdout.as_str()), (125, "ready\nstopping\n"), "{attached:#?}");
 }
+
+#[test]
+fn only_deployers_read_the_command_of_a_task() {
+    let node = TestNode::start(program(), Options::default());
+    let api = node.api();
+    apps::deploy(&api, "shop", &shop("one", json!({})));
+    let id = start_task(&api, "PASSWORD=hunter22 echo ready; exit 1", 0);
+    api.record(&id, TIMEOUT);
+    let keys =
+        ["viewer", "invoker", "deployer"].map(|role| (role, Api::new(node.address(), &api.create_key(role, role))));
+    for path in [
+        "/tasks?app=shop".to_owned(),
+        format!("/tasks/{id}"),
+        format!("/tasks/{id}/output"),
+        "/activations".to_owned(),
+        "/activations?docs=true".to_owned(),
+        format!("/activations/{id}"),
+        "/activationsearch".to_owned(),
+        format!("/lookup?id={id}"),
+    ] {
+        for (role, reader) in &keys {
+            let shown = reader.get(&path).expect(200).to_string();
+            assert_eq!(shown.contains("hunter22"), *role == "deployer", "{role} {path}: {shown}");
+        }
+    }
+}

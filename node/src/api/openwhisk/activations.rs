@@ -15,7 +15,7 @@ use crate::api::request::{
     extract::{Call, Query},
     large,
     respond::{self, json_error},
-    visible,
+    task_commands, visible,
 };
 
 const COLLECTION: &str = "activations";
@@ -41,12 +41,13 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         let total = call.state.activations.count(&namespace, query).await?;
         return Ok(respond::count(COLLECTION, paging.counted(total)));
     }
-    let found = call.state.activations.summaries(&namespace, query, paging.skip, paging.limit).await?;
+    let mut found = call.state.activations.summaries(&namespace, query, paging.skip, paging.limit).await?;
     if docs {
         let ids: Vec<_> = found.iter().map(|record| record.activation_id).collect();
         let shard = call.state.groups.shard_of(&namespace);
         return large::in_pieces(call, Some(shard), || documents(call, &namespace, &ids)).await;
     }
+    task_commands::hide_in_records(call.access.role, &mut found);
     Ok(respond::ok(&found.iter().map(ActivationSummary).collect::<Vec<_>>()))
 }
 
@@ -59,7 +60,11 @@ fn documents(
     let (activations, namespace, role) = (call.state.activations.clone(), namespace.clone(), call.access.role);
     let records = stream::iter(ids.to_vec()).then(move |id| {
         let (activations, namespace) = (activations.clone(), namespace.clone());
-        async move { activations.get(&namespace, id).await }
+        async move {
+            let mut found = activations.get(&namespace, id).await;
+            task_commands::hide_in_records(role, found.iter_mut().flatten());
+            found
+        }
     });
     let mut separator = "";
     let items = records.filter_map(move |record| {
@@ -87,7 +92,8 @@ pub async fn get(call: &Call, namespace: EntityName, id: &str, part: Part) -> Re
         logs: &'a [String],
     }
     large::whole(call, call.state.groups.shard_of(&namespace), async || {
-        let record = call.state.activations.get(&namespace, id).await?.ok_or_else(ApiError::missing)?;
+        let mut record = call.state.activations.get(&namespace, id).await?.ok_or_else(ApiError::missing)?;
+        task_commands::hide_in_records(call.access.role, [&mut record]);
         let record = visible::record(call.access.role, &record);
         let json = match part {
             Part::Record => serde_json::to_string(&ActivationDocument(&record)),

@@ -20,7 +20,7 @@ use crate::api::{
     request::{
         error::ApiError,
         extract::{Call, Query},
-        respond,
+        respond, task_commands,
     },
 };
 
@@ -89,6 +89,7 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
         }
         page_size = PAGE_RECORDS.min(4 * page_size);
     };
+    task_commands::hide_in_records(call.access.role, &mut found);
     Ok(respond::ok(&ActivationPage {
         activations: found.iter().map(ActivationSummary).collect(),
         next: last.filter(|_| has_more).map(|cursor| cursor.to_string()),

@@ -24,7 +24,7 @@ use whisp_public_api::bodies::{
 };
 
 use super::active;
-use crate::api::request::{error::ApiError, extract::Call, respond};
+use crate::api::request::{error::ApiError, extract::Call, respond, task_commands};
 
 /// How many records of one request ID are named, and how many of the newest maps are searched for an item.
 const MAX_REQUESTS: usize = 10;
@@ -50,10 +50,11 @@ pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, Api
     })?;
     let lookup = Lookup { call, namespace: &namespace };
     let found = call.limit_read(Some(call.state.groups.shard_of(&namespace)), lookup.find(id)).await?;
-    let Some(LookupResult { kind, id, name, progress, attempts, others }) = found else {
+    let Some(LookupResult { kind, id, name, progress, mut attempts, others }) = found else {
         let more: &str = if call.state.groups.has_level(request_id::LEVEL) { "" } else { NOT_INDEXED };
         return Err(ApiError::new(ErrorCode::NotFound, format!("{NOT_KEPT}{more}")));
     };
+    task_commands::hide_in_records(call.access.role, &mut attempts);
     let attempts: Vec<ActivationSummary<'_>> = attempts.iter().map(ActivationSummary).collect();
     Ok(respond::ok(&LookupResult { kind, id, name, progress, attempts, others }))
 }

@@ -18,7 +18,9 @@ use whisp_entities::auth::Role;
 use whisp_invoke::tasks::{self, OutputChunk, OutputRead, OutputStream, TaskSpec};
 use whisp_public_api::bodies::tasks::{AcceptedRun, TaskOutput, TaskOutputChunk, TaskRequest};
 
-use crate::api::request::{body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond};
+use crate::api::request::{
+    body::Body, error::ApiError, extract::Call, idempotency::KeyedRequest, respond, task_commands,
+};
 
 const MAX_BODY: ByteSize = ByteSize(64 << 10);
 const DEFAULT_LISTED: usize = 30;
@@ -94,14 +96,17 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         return Err(ApiError::query("limit", format!("must be {expected}")));
     }
     let process = process.filter(|process| !process.is_empty());
-    Ok(respond::ok(&call.state.invoker.tasks(&call.caller.namespace, app, process, limit).await?))
+    let mut tasks = call.state.invoker.tasks(&call.caller.namespace, app, process, limit).await?;
+    tasks.iter_mut().for_each(|task| task_commands::hide_in_task(call.access.role, task));
+    Ok(respond::ok(&tasks))
 }
 
 /// `GET /{id}`: 200 · 400 · 404.
 pub async fn get(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id = call.own_activation(&namespace, id)?;
-    let task = call.state.invoker.task(&call.caller.namespace, id).await?;
-    Ok(respond::ok(&task.ok_or_else(ApiError::missing)?))
+    let mut task = call.state.invoker.task(&call.caller.namespace, id).await?.ok_or_else(ApiError::missing)?;
+    task_commands::hide_in_task(call.access.role, &mut task);
+    Ok(respond::ok(&task))
 }
 
 /// `GET /{id}/output?offset=`: 200, after a short wait if there is nothing new · 400 · 404.
@@ -123,7 +128,8 @@ pub async fn output(call: &Call, namespace: EntityName, id: &str) -> Result<Http
 
 async fn output_document(call: &Call, id: ActivationId, read: OutputRead) -> Result<String, ApiError> {
     let found = call.state.invoker.task_output(&call.caller.namespace, id, read).await?;
-    let (task, page) = found.ok_or_else(ApiError::missing)?;
+    let (mut task, page) = found.ok_or_else(ApiError::missing)?;
+    task_commands::hide_in_task(call.access.role, &mut task);
     let encode = |chunk: &OutputChunk| {
         let stream = if chunk.stream == OutputStream::Stdout { "stdout" } else { "stderr" };
         TaskOutputChunk { stream: stream.to_owned(), data: STANDARD.encode(&chunk.bytes) }
