@@ -44,6 +44,7 @@ mod hosts;
 mod http_status;
 mod idempotency;
 mod images;
+mod invoker_variables;
 mod ipv6;
 mod languages;
 mod large_code;

@@ -14,9 +14,10 @@ pub(crate) fn variables(keys: &Authenticator, owner: &Identity, action: &Resolve
     Vec::from_iter(keys.credentials_of(&owner.uuid).map(|key| ("__OW_API_KEY".to_owned(), key)))
 }
 
-/// The `environment` in the pool key of work with this `init_env`.
+/// The `environment` in the pool key of work with this `init_env`. A container keeps the variables with which it has started,
+/// so a call that overrides one shares no container with calls that do not.
 pub(crate) fn pool_environment(action: &ResolvedAction, init_env: &[(String, String)]) -> u64 {
-    if action.app.is_none() || init_env.is_empty() {
+    if init_env.is_empty() {
         return action.environment;
     }
     with_variables(action.environment, init_env)

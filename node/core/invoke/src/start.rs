@@ -39,6 +39,8 @@ pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP request
 pub(crate) struct Facts {
     caller: Standing,
     feed_access: FeedAccess,
+    /// False for a key that cannot read variables either.
+    may_set_variables: bool,
     /// The version that the work would run now, or the response if there is none.
     action: Result<Arc<ResolvedAction>, Response>,
     /// Those of the invoking namespace.
@@ -98,24 +100,35 @@ impl Facts {
             return Box::pin(Self::with_caller(context, job, Ok(action))).await;
         }
         let limits = context.entities.limits_in_effect(&job.work.namespace);
-        Self { caller: Standing::Active, feed_access: FeedAccess::Granted, action: Ok(action), limits }
+        let may_set_variables = job.work.init_env.is_empty() || allows_variables(context.keys.feed_access(&job.work));
+        Self {
+            caller: Standing::Active,
+            feed_access: FeedAccess::Granted,
+            may_set_variables,
+            action: Ok(action),
+            limits,
+        }
     }
 
     async fn with_caller(context: &Context, job: &Job, action: Result<Arc<ResolvedAction>, Response>) -> Self {
         let limits = context.entities.limits_in_effect(&job.work.namespace);
         let feed_access = context.keys.feed_access(&job.work);
-        match context.keys.standing(&job.work, job.invoked_ms).await {
-            Ok(caller) => Self { caller, feed_access, action, limits },
-            Err(error) => {
-                Self { caller: Standing::Active, feed_access, action: Err(unreadable(&job.work, &error)), limits }
-            }
-        }
+        let (caller, action) = match context.keys.standing(&job.work, job.invoked_ms).await {
+            Ok(caller) => (caller, action),
+            Err(error) => (Standing::Active, Err(unreadable(&job.work, &error))),
+        };
+        Self { caller, feed_access, may_set_variables: allows_variables(feed_access), action, limits }
     }
+}
+
+/// A key needs the same role for variables as for feeds. Work without a key has a sender, which [`outside`] checks.
+fn allows_variables(access: FeedAccess) -> bool {
+    access != FeedAccess::Denied
 }
 
 /// Can be repeated with newer `facts`: each decision replaces the parameters that the last one merged into `job`.
 pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
-    let Facts { caller, feed_access, action, limits } = facts;
+    let Facts { caller, feed_access, may_set_variables, action, limits } = facts;
     let version = action.as_ref().ok().map(|action| action.action.version);
     let reject = |work: &AcceptedWork, version, response, visibility| {
         let record = record::fallback(work, version, response, clock::unix_ms());
@@ -170,7 +183,10 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         let response = failure(ActivationStatus::ApplicationError, &error.to_string());
         return reject(&job.work, None, response, Visibility::Normal);
     }
-    if let Err(text) = outside::check_variables(job).and_then(|()| feed_action::check(job, &action, feed_access)) {
+    let checked = outside::check_variables(job)
+        .and_then(|()| if may_set_variables { Ok(()) } else { outside::check_invoker(job, &action) })
+        .and_then(|()| feed_action::check(job, &action, feed_access));
+    if let Err(text) = checked {
         return reject(&job.work, version, failure(ActivationStatus::ApplicationError, text), Visibility::Normal);
     }
     if expands {

@@ -194,12 +194,11 @@ impl Invoker {
         let mut candidate = self.0.backlog.candidate(Job::new(work, None), Some(Arc::clone(action)));
         if candidate.started {
             match action.arguments(input.as_str()) {
-                Ok(arguments) => {
+                Ok(arguments) if arguments.init_env.is_empty() => {
                     candidate.job.work.arguments = arguments.run.as_str().to_owned();
-                    candidate.job.work.init_env = arguments.init_env;
                 }
-                // The dispatcher records the error.
-                Err(_) => {
+                // The dispatcher records the error, or learns from the stored input who has set the variables.
+                _ => {
                     release(candidate.held.take());
                     candidate.started = false;
                 }

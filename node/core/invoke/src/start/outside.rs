@@ -8,6 +8,8 @@ use crate::{call_chain::Sender, flow::OutsideNames, job::Job, lineage::Lineage};
 
 const RESULT_SETS_VARIABLE: &str =
     "The previous step's result names a variable of this action. After a web request or an event, it cannot set one.";
+const INVOKER_SETS_VARIABLE: &str =
+    "An argument names a variable of this action. Setting one needs the role 'deployer'.";
 
 /// Checks the names that the sender chose.
 pub(super) fn check_names(job: &Job, action: &ResolvedAction) -> Result<(), &'static str> {
@@ -34,4 +36,17 @@ pub(super) fn check_variables(job: &Job) -> Result<(), &'static str> {
         None if Lineage::of(work).chain.accepted_web_call.is_some() => Err(messages::FINAL_PARAMETERS),
         _ => Ok(()),
     }
+}
+
+/// Checks the merged arguments of work whose key is below deployer. With a variable such as `MAIL_URL`, it could have the
+/// other variables sent to it.
+pub(super) fn check_invoker(job: &Job, action: &ResolvedAction) -> Result<(), &'static str> {
+    let are_set_by_trigger = || match (&job.flow, &job.trigger_parameters, &job.unmerged) {
+        (None, Some(parameters), Some(unmerged)) => {
+            !OutsideNames::of_fire(unmerged.own_arguments(&job.work), parameters, Sender::Outsider)
+                .override_action(action)
+        }
+        _ => false,
+    };
+    if job.work.init_env.is_empty() || are_set_by_trigger() { Ok(()) } else { Err(INVOKER_SETS_VARIABLE) }
 }
