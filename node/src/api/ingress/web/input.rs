@@ -72,6 +72,7 @@ pub struct Input<'a> {
     pub forwarded: Option<&'a Forwarded<'a>>,
     /// The path after the action's name.
     pub path: &'a str,
+    pub query: &'a str,
     pub caller: Option<&'a Identity>,
     /// Whether `authorization` holds a key of this platform, which no action gets.
     pub withholds_key: bool,
@@ -112,7 +113,7 @@ impl Input<'_> {
         let mut payload = ObjectWriter::new(String::with_capacity(512 + self.body.len()));
         self.write_context(&mut payload, content);
         if target.is_raw {
-            payload.string(QUERY, &normalized_query(self.request.query_string()));
+            payload.string(QUERY, &normalized_query(self.query));
             self.write_body(&mut payload, content);
         } else {
             self.write_parameters(&mut payload, content, &target.action)?;
@@ -168,7 +169,7 @@ impl Input<'_> {
         action: &ResolvedAction,
     ) -> Result<(), ArgumentsError> {
         let mut fields = BTreeMap::new();
-        add_fields(&mut fields, self.request.query_string().as_bytes());
+        add_fields(&mut fields, self.query.as_bytes());
         let mut members = None;
         match content {
             Content::Absent => {}

@@ -8,6 +8,7 @@
 //! - `input`: the request as the action's arguments.
 //! - `output`, `http_result`: the action's result as a response. `flaw`: why it is none.
 //! - `responder`: decides that response once, for the visitor and for the record.
+//! - `preflight`: what an `OPTIONS` request without credentials gets of that response.
 //! - `stream`: a body that the action is still producing.
 //! - `media`, `encoding`, `pretty`: content negotiation, compression and indented JSON.
 //!
@@ -20,6 +21,7 @@ mod http_result;
 mod input;
 mod media;
 mod output;
+mod preflight;
 mod pretty;
 mod responder;
 mod stream;
@@ -216,13 +218,15 @@ impl WebCall<'_> {
         let key = self.caller();
         let withholds_key = key.is_some();
         let caller = key.filter(|key| key.access.role >= Role::Invoker).map(|key| key.identity);
+        let is_admitted = target.admits(self.header(SECRET_HEADER), caller.as_deref());
         // Browsers send no credentials with a preflight.
-        if !is_options && !target.admits(self.header(SECRET_HEADER), caller.as_deref()) {
+        if !is_options && !is_admitted {
             return Ok(self.with_cors(target, self.refusal(&ApiError::default_of(ErrorCode::Unauthenticated))));
         }
 
-        let content = Content::of(self.request);
-        let received = match self.read(body, target, &content, limit).await {
+        let content = if is_admitted { Content::of(self.request) } else { Content::Absent };
+        let received = if is_admitted { self.read(body, target, &content, limit).await } else { Ok(None) };
+        let received = match received {
             Ok(received) => received,
             // A body that cannot be decoded is reported like malformed JSON.
             Err(error) if matches!(error.code(), ErrorCode::BadRequest | ErrorCode::UnsupportedMediaType) => {
@@ -235,6 +239,7 @@ impl WebCall<'_> {
             method: self.method(),
             forwarded: self.forwarded,
             path: url.rest,
+            query: if is_admitted { self.request.query_string() } else { "" },
             caller: caller.as_deref(),
             withholds_key,
             content: &content,
@@ -282,6 +287,9 @@ impl WebCall<'_> {
             Err(error @ ArgumentsError::Malformed(_)) => ApiError::from(error).respond(self.transaction),
             Err(error) => self.refusal(&error.into()),
         };
+        if !is_admitted {
+            return Ok(preflight::answer(&response));
+        }
         let compresses = self.state.services.as_ref().is_some_and(|services| services.apps.compresses);
         let response = if compresses { encoding::compress(self.request, response) } else { response };
         Ok(self.with_cors(target, response))
