@@ -1,6 +1,7 @@
 //! `[sso]`: single sign-on.
 
 mod callback;
+mod public_issuers;
 
 use std::{fmt, path::PathBuf, time::Duration};
 
@@ -131,6 +132,7 @@ impl Provider {
                 "a rule for {namespace} has empty claims; to admit everybody, write {{ sub = \"*\" }}"
             ));
         }
+        self.rules.iter().try_for_each(|rule| public_issuers::check(&self.issuer, rule))?;
         self.dashboard.iter_mut().chain(&mut self.cli).try_for_each(Client::load_secret)?;
         if let Some(path) = &self.ca_file {
             self.roots = reqwest::Certificate::from_pem_bundle(read_text(path)?.as_bytes()).unwrap_or_default();
