@@ -336,6 +336,23 @@ async fn what_is_no_executable_fails_in_the_words_of_the_reference() {
 }
 
 #[tokio::test]
+async fn a_process_per_activation_that_fails_after_a_line_of_json_is_no_success() {
+    let fixture = Fixture::start().await;
+    let subject = subject(&fixture, true);
+    for ending in ["exit 3", "kill -KILL $$"] {
+        let script = format!("#!/bin/sh\necho '{{\"step\": 1}}'\n{ending}");
+        let (status, result, logs) = once(&subject, text(&script), json!({})).await;
+        assert_eq!(status, ActivationStatus::DeveloperError, "{ending}");
+        assert_eq!(result, json!({"error": "The action did not exit successfully."}));
+        assert!(logs.contains("stdout: {\"step\": 1}"), "{logs}");
+    }
+    let script = "#!/bin/sh\necho '{\"error\": \"planned\"}'\nexit 1";
+    let (status, result, _) = once(&subject, text(script), json!({})).await;
+    assert_eq!((status, result), (ActivationStatus::ApplicationError, json!({"error": "planned"})));
+    fixture.stop().await;
+}
+
+#[tokio::test]
 async fn a_process_per_activation_gets_its_argument_twice_and_its_context() {
     let fixture = Fixture::start().await;
     let subject = subject(&fixture, true);

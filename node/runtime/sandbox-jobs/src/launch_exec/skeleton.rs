@@ -1,6 +1,7 @@
-//! A process per activation: arguments in, the last line of its output is the answer.
+//! A process per activation: arguments in, the last line of its output is the answer, unless it fails.
 
 use std::{
+    collections::BTreeMap,
     io::{self, Write},
     process::{Command, ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -13,6 +14,8 @@ use super::{Answer, EXECUTABLE, NO_DICTIONARY, action_loop::exit_code, error, er
 
 /// Longest command-line argument that Linux accepts, in bytes (`MAX_ARG_STRLEN` less the terminator).
 const MAX_ARGUMENT: usize = 131_071;
+
+const FAILED: &str = "The action did not exit successfully.";
 
 /// How long before the activation's deadline a withheld line is logged.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(50);
@@ -29,7 +32,7 @@ impl Skeleton {
     }
 
     pub fn run(&mut self, body: &[u8]) -> Answer {
-        let Ok(request) = serde_json::from_slice::<std::collections::BTreeMap<String, &RawValue>>(body) else {
+        let Ok(request) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body) else {
             return error(404, "The action did not receive a dictionary or array as an argument.");
         };
         let argument = request.get("value").map_or("{}", |value| value.get());
@@ -43,7 +46,12 @@ impl Skeleton {
         });
         let flush_at = request.get("deadline").and_then(|deadline| shortly_before(deadline));
         match self.execute(argument, context, flush_at) {
-            Ok((Some(result), _)) => (200, result),
+            Ok((Some(result), status)) if status.success() || reports_error(&result) => (200, result),
+            // The line may be a log entry, or a result that the program did not get to honor.
+            Ok((Some(line), status)) => {
+                println!("{}", String::from_utf8_lossy(&line).trim_end());
+                (502, error_body(FAILED, log_exit(exit_code(status)).as_deref()))
+            }
             Ok((None, status)) => {
                 let cause = log_exit(exit_code(status).filter(|code| *code != 0));
                 (502, error_body(NO_DICTIONARY, cause.as_deref()))
@@ -81,6 +89,11 @@ impl Skeleton {
         let status = child.wait()?;
         Ok((result?, status))
     }
+}
+
+/// Whether `result` is a failure by itself.
+fn reports_error(result: &[u8]) -> bool {
+    serde_json::from_slice::<BTreeMap<String, &RawValue>>(result).is_ok_and(|members| members.contains_key("error"))
 }
 
 /// The instant [`DEADLINE_MARGIN`] before `deadline`, a string of milliseconds since the epoch, unless that has passed.
