@@ -38,7 +38,13 @@ impl Prometheus {
 #[track_caller]
 fn wait_for_first_line(node: &TestNode, start: &str) -> String {
     wait::eventually(TIMEOUT, start, || {
-        let status = node.command(&["status"]);
+        let output = node.try_command(&["status"]);
+        let status = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert_eq!(
+            output.status.code(),
+            Some(i32::from(status.lines().any(|line| line.starts_with("ERROR")))),
+            "{status}"
+        );
         if status.starts_with(start) { Ok(status) } else { Err(status) }
     })
 }
@@ -124,7 +130,7 @@ mod cluster {
         let survivor = &cluster.nodes[0];
         wait_for_first_line(survivor, "ERROR       no quorum: 1 of 3 voters reachable");
         // The groups in that output were read earlier than its first line.
-        let status = survivor.command(&["status"]);
+        let status = wait_for_first_line(survivor, "ERROR");
         assert!(status.contains("fix: start or reconnect n") && status.matches(": no leader").count() == 5, "{status}");
         assert_doctor_fails(survivor, "no quorum: 1 of 3");
         prometheus.wait_for_alert("WhispNoLeader", Some(survivor));

@@ -24,13 +24,21 @@ pub fn run(target: &Target) -> Result<(), CliError> {
     let backups = full.backups.as_ref().map(render_backups).unwrap_or_default();
     let mut token = Lines(String::new());
     token.add("WARNING", full.token_warning.clone().unwrap_or_default());
-    let problems = render_problems(&full.known_problems());
+    let known = full.known_problems();
+    let problems = render_problems(&known);
     let status = render(&full.status, full.disk_usage.as_ref(), full.memory_usage.as_ref());
     print(
         target,
         &(problems + &status + &render_cluster(&full) + &token.0 + &tls + &backups + &timers + &upgrade),
         &full,
-    )
+    )?;
+    // A script that asks for JSON judges the problems itself.
+    match known.iter().find(|problem| problem.severity == Severity::Error) {
+        Some(problem) if !target.json => {
+            Err(CliError::Refused(format!("the status has an error: {}", problem.message)))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn render_problems(problems: &[Problem]) -> String {
