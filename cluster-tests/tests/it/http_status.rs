@@ -1,5 +1,8 @@
 //! The record of a web call has the status that its visitor got, and can be found by it.
 
+mod exceptions;
+mod strict_default;
+
 use cluster_tests::{
     client::{ActionOptions, Api, annotation},
     client_command::ClientCommand,
@@ -36,12 +39,13 @@ fn visit(api: &Api, target: &str, result: &Value) -> u16 {
 }
 
 /// Each target with the action's result and the visitor's status.
-fn cases() -> [(&'static str, Value, u16); 11] {
+fn cases() -> [(&'static str, Value, u16); 12] {
     [
         ("plain", json!({ "statusCode": 503 }), 503),
         ("plain", json!({ "data": 1 }), 204),
         ("plain", json!({ "statusCode": 99 }), 400),
         ("plain", json!({ "error": { "statusCode": 404 } }), 404),
+        ("plain", json!({ "error": { "statusCode": 404, "stack": "at" } }), 500),
         ("plain", json!({ "body": "<p>" }), 406),
         ("plain.json", json!({ "statusCode": 503 }), 200),
         ("plain.text", json!({}), 404),
@@ -84,7 +88,7 @@ fn a_web_call_is_recorded_with_its_status_and_found_by_it() {
     };
     assert_eq!(found("--http-status 503"), json!([503]));
     assert_eq!(found("--http-status 5XX --status success"), json!([502, 503]));
-    assert_eq!(found("plain --errors --since 1h --full"), json!([400, 503]));
+    assert_eq!(found("plain --errors --since 1h --full"), json!([500, 400, 503]));
     let piped = whisp.ok(&["activation", "list", "--http-status", "503"]);
     assert!(piped.contains(" HTTP ") && piped.contains(" 503 "), "{piped}");
     assert_eq!(found("--name-contains STRI --min-duration 1ms"), json!([500, 500, 500]));
@@ -116,7 +120,9 @@ mod cluster {
         let (api, peer) = (cluster.nodes[1].api(), cluster.nodes[0].status()["node_name"].take());
         deploy(&api);
         cluster.drain(1);
-        for (target, result, status) in cases() {
+        // Only the mark tells this exception from a returned error.
+        let thrown = ("plain.text", json!({ "__whisp_exception": "KeyError: 'card'", "error": "'card'" }), 500);
+        for (target, result, status) in cases().into_iter().chain([thrown]) {
             // A drained node runs calls itself while it knows of no peer that would.
             wait::until(TIMEOUT, "a call to be forwarded", || {
                 annotation(&assert_recorded(&api, target, &result, status), "node") == Some(&peer)

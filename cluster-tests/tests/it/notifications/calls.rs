@@ -58,7 +58,7 @@ fn failing_calls_are_announced_without_secrets_until_they_recover() {
     visit(&api, "find", 5, json!({ "statusCode": 404 }), 404);
     visit(&api, "find", 5, json!({ "error": { "statusCode": 404 } }), 404);
     visit(&api, "muted", 5, json!({ "statusCode": 503 }), 503);
-    visit(&api, "touchy", 1, json!({ "error": { "statusCode": 404, "stack": "at" } }), 404);
+    visit(&api, "touchy", 1, json!({ "error": { "statusCode": 404, "stack": "at" } }), 500);
     visit(&api, "touchy", 1, json!({ "error": { "message": "no prices" } }), 204);
     visit(&api, "pay", 3, json!({ "body": "paid" }), 200);
     visit(&api, "pay", 5, json!({ "statusCode": 503 }), 503);

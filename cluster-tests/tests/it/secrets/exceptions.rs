@@ -71,16 +71,14 @@ fn assert_masked(shown: &impl ToString) {
 fn an_exception_shows_no_secret_wherever_it_goes() {
     let developer = Developer::start();
     let api = &developer.api;
-    developer.deploy("a.js", NODEJS, &["--web", "true", "-a", "retry", r#"{"max": 0}"#]);
+    developer.deploy("a.js", NODEJS, &["-a", "retry", r#"{"max": 0}"#]);
     developer.deploy("shared.js", NODEJS, &["--concurrency", "4"]);
     developer.deploy("a.py", PYTHON, &[]);
     for name in ["a.js", "shared.js", "a.py"] {
         developer.assert_only_exceptions_are_masked(name, &["reject", "stream", "throw"]);
     }
 
-    let page = api.get("//api/v1/web/tester/default/a.js.json").expect(200);
-    assert_masked(&page);
-    assert_eq!(page["headers"], json!({ "TOKEN": "***", "state": "***" }));
+    assert_eq!(developer.failure("a.js", "reject")["error"]["headers"], json!({ "TOKEN": "***", "state": "***" }));
     api.put_sequence("sequence", &["a.py"]);
     assert_masked(&developer.failure("sequence", "throw"));
     let id = api.fire("a.js", &json!({}));

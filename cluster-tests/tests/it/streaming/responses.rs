@@ -52,7 +52,7 @@ fn responses_bytes_and_exceptions_reach_the_client_as_meant() {
     let moved = get("plain", "redirect");
     assert_eq!(moved.status(), 302);
     assert_eq!(moved.headers()["location"], "http://localhost/next");
-    assert_eq!(get("plain", "throw").status(), 204);
+    assert_eq!(get("plain", "throw").status(), 500);
 
     for name in ["nodejs", "python"] {
         let bytes = get(name, "bytes");

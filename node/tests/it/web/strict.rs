@@ -50,7 +50,7 @@ fn every_failure_is_a_500_that_reveals_nothing() {
     assert_eq!(unsuited.status, 500);
     let reason = "the result does not suit the extension in the URL";
     assert_eq!(web_error(&record(&site, &unsuited)).unwrap()["reason"], reason);
-    assert_eq!(call(&site, "echo", json!({ "error": exception })).status, 204);
+    assert_eq!(call(&site, "echo", json!({ "error": exception })).status, 500);
 }
 
 #[test]
@@ -71,11 +71,19 @@ fn text_needs_no_base64() {
 }
 
 #[test]
+fn a_serialized_buffer_is_sent_as_its_bytes() {
+    let site = strict_site("web-strict-buffer");
+    let answer = call(&site, "strict", json!({"body": {"type": "Buffer", "data": [104, 105]}}));
+    assert_eq!(answer.header("content-type").as_deref(), Some("application/octet-stream"));
+    assert_eq!(answer.body, "hi");
+}
+
+#[test]
 fn the_record_says_why_a_result_was_not_sent() {
     let site = strict_site("web-unsendable");
     for (result, reason) in [
         (typed("image/png", json!("<png>")), "a body of the type image/png must be in base64"),
-        (typed("image/png", json!({"type": "Buffer", "data": [1]})), "must be a string or a stream"),
+        (typed("image/png", json!({"type": "Buffer", "data": [256]})), "must be a string or a stream"),
         (typed("png", json!("x")), "Content-Type is not of the form"),
         (json!({"statusCode": 99}), "`statusCode` is not"),
         (json!({"headers": {"a b": "c"}}), "a header name is empty or has a character that is not allowed"),

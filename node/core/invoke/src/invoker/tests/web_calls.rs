@@ -1,8 +1,8 @@
 //! The record of a web call has its visitor's status, also if the visitor got no result of a run.
 
 use protocol::{
-    activation::Response,
     call_stats::{http_status, is_error},
+    entity::{Parameter, Parameters},
     peer::leader::{Found, Query},
 };
 
@@ -18,7 +18,7 @@ impl Responder for Teapot {
         &self.0
     }
 
-    fn respond(&self, _: &Response) -> HttpOutcome {
+    fn respond(&self, _: &protocol::Activation) -> HttpOutcome {
         HttpOutcome { status: 418, flaw: None }
     }
 
@@ -59,6 +59,30 @@ async fn a_web_call_that_outlasts_the_wait_has_202_and_is_an_error_whether_it_ra
     for record in rig.records().await {
         let is_late = record.activation_id != with_key;
         assert_eq!((http_status(&record), is_error(&record)), (is_late.then_some(202), is_late), "{record:?}");
+    }
+    rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_strict_call_that_outlasts_the_wait_has_504_and_keeps_its_result() {
+    let rig = Rig::start(1).await;
+    let name = rig.gated_action().await.action.fqn();
+    let content = ActionContent {
+        annotations: Some(Parameters(vec![Parameter::new(crate::web::STRICT, true)])),
+        ..ActionContent::default()
+    };
+    let put = PutAction { overwrite: true, content, settings: Default::default() };
+    rig.context().entities.put_action(name.clone(), put).await.unwrap();
+    let action = rig.context().entities.resolve(&guest(), &name).await.unwrap();
+    // The first call runs, and the second is queued.
+    for _ in 0..2 {
+        assert!(matches!(visit(&rig, &action, Duration::from_millis(300)).await, Invoked::Accepted(_)));
+    }
+    rig.open_gate();
+    rig.until("all records", async |rig| rig.records().await.len() == 2).await;
+    for record in rig.records().await {
+        assert_eq!((http_status(&record), record.response.status), (Some(504), ActivationStatus::Success));
+        assert!(is_error(&record), "{record:?}");
     }
     rig.stop().await;
 }
