@@ -3,9 +3,11 @@
 
 use protocol::{EntityName, entity::SemVer};
 use serde_json::Value;
+use whisp_client::platform;
 
 use super::{
-    Reader,
+    Purpose, Reader,
+    keys::{ACTION_SETTINGS, APP_SETTINGS},
     variables::{self, ExpandError},
 };
 use crate::{
@@ -80,7 +82,8 @@ impl Reader<'_> {
         self.fields_ignoring(node, what, keys, &[])
     }
 
-    /// Like [`Self::fields`], for a deployment file. Other keys that are among the `manifest_keys` only get a warning.
+    /// Like [`Self::fields`], for a deployment file. Other keys that are among the `manifest_keys` get a warning, or
+    /// an error if their author [relies](is_relied_on) on them.
     pub(super) fn fields_ignoring<'n>(
         &mut self,
         node: Option<&'n Node>,
@@ -90,9 +93,13 @@ impl Reader<'_> {
     ) -> Fields<'n> {
         let problems = self.reading.problems.len();
         let entries = self.entries(node, what);
-        for Entry { key, at, .. } in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
+        for entry @ Entry { key, at, .. } in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
             if manifest_keys.contains(&key.as_str()) {
-                self.warn(at, format!("`{key}` is ignored in {what}; set it in the manifest"));
+                if is_relied_on(entry) && self.context.purpose != Purpose::Undeploy && !platform::is_wsk() {
+                    self.error(at, format!("`{key}` has no effect in {what}; set it in the manifest"));
+                } else {
+                    self.warn(at, format!("`{key}` is ignored in {what}; set it in the manifest"));
+                }
                 continue;
             }
             let advice = advice(key).filter(|_| !keys.iter().any(|known| known.eq_ignore_ascii_case(key)));
@@ -232,5 +239,15 @@ impl Reader<'_> {
             );
         }
         reference
+    }
+}
+
+/// Whether an `entry` of a deployment file closes something, or is a setting that only a stage can override. Files that
+/// were written for wskdeploy often repeat the manifest's other keys, and `limits`.
+fn is_relied_on(entry: &Entry) -> bool {
+    match entry.key.as_str() {
+        "web" | "web-export" | "public" => entry.value.to_json() == Value::Bool(false),
+        "limits" => false,
+        key => ACTION_SETTINGS.contains(&key) || APP_SETTINGS.contains(&key),
     }
 }

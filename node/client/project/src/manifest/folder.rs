@@ -51,10 +51,17 @@ impl Reader<'_> {
         let matches = self.matches(&pattern, MatchOptions::new(), &item.at).unwrap_or_default();
         let names: Vec<PathBuf> = matches.into_iter().filter_map(name).collect();
         if names.is_empty() {
-            self.warn(
-                &item.at,
-                format!("`{pattern}` matches nothing in the folder; paths are relative to the manifest"),
-            );
+            let escaped = Pattern::escape(&platform::simplified(&real_folder).to_string_lossy());
+            let inside = self.matches(&format!("{escaped}/{pattern}"), MatchOptions::new(), &item.at);
+            let advice = "paths are relative to the manifest";
+            if inside.is_some_and(|paths| !paths.is_empty()) && !platform::is_wsk() {
+                self.error(
+                    &item.at,
+                    format!("`{pattern}` would not be excluded; {advice}, so begin it with the folder"),
+                );
+            } else {
+                self.warn(&item.at, format!("`{pattern}` matches nothing in the folder; {advice}"));
+            }
         }
         names
     }

@@ -169,18 +169,22 @@ impl Reader<'_> {
     /// The inputs that replace the `declared` ones or add to them.
     pub(super) fn overriding_inputs(&mut self, declared: &[Entry], target: &Target) -> Vec<Entry> {
         let overrides = self.overrides.inputs(target);
-        if self.overrides.is_stage {
-            self.warn_of_misspellings(declared, &overrides);
+        if self.overrides.is_stage && self.context.purpose != Purpose::Undeploy {
+            self.refuse_misspellings(declared, &overrides);
         }
         overrides
     }
 
-    /// A misspelled name would leave the manifest's value in effect.
-    fn warn_of_misspellings(&mut self, declared: &[Entry], overrides: &[Entry]) {
+    /// A misspelled name would leave the manifest's value in effect. Names such as `host1` and `host2` differ on purpose.
+    fn refuse_misspellings(&mut self, declared: &[Entry], overrides: &[Entry]) {
         let lacks = |entries: &[Entry], key: &str| entries.iter().all(|entry| entry.key != key);
+        let unnumbered = |key: &str| key.replace(|it: char| it.is_ascii_digit(), "");
+        let is_meant = |key: &str, name: &str| resembles(key, name) && unnumbered(key) != unnumbered(name);
         for Entry { key, at, .. } in overrides.iter().filter(|entry| lacks(declared, &entry.key)) {
-            if let Some(similar) = declared.iter().find(|it| resembles(key, &it.key) && lacks(overrides, &it.key)) {
-                self.warn(at, format!("the stage adds `{key}` and replaces nothing; did you mean `{}`?", similar.key));
+            if let Some(similar) = declared.iter().find(|it| is_meant(key, &it.key) && lacks(overrides, &it.key)) {
+                let similar = &similar.key;
+                let advice = format!("did you mean `{similar}`? To have both, set both in the stage");
+                self.error(at, format!("the stage adds `{key}` and replaces nothing; {advice}"));
             }
         }
     }

@@ -216,6 +216,22 @@ fn every_problem_is_reported_once_with_its_line() {
 }
 
 #[test]
+fn a_deployment_file_cannot_pretend_to_close_something() {
+    let manifest = "packages: {p: {public: true, actions: {a: {code: x, runtime: nodejs, web: true}}}}\napps: {site: }";
+    for (deployment, key) in [
+        ("packages: {p: {public: false}}", "public"),
+        ("packages: {p: {actions: {a: {web: no}}}}", "web"),
+        ("packages: {p: {actions: {a: {schedule: false}}}}", "schedule"),
+        ("apps: {site: {access: team}}", "access"),
+    ] {
+        let case = Case { deployment: Some(deployment), files: &["index.html"], ..Case::default() };
+        let problems = lines(&case.read(manifest).problems);
+        assert!(problems.len() == 1 && problems[0].contains(&format!("`{key}` has no effect")), "{problems:?}");
+        Case { undeploy: true, ..case }.project(manifest);
+    }
+}
+
+#[test]
 fn a_deployment_file_may_repeat_the_manifests_keys() {
     let deployment = Some("packages:\n p:\n  version: 2.0\n  actions:\n   a: {runtime: go, inputs: {k: 2}}");
     let manifest = "packages: {p: {actions: {a: {code: x, runtime: nodejs, inputs: {k: 1}}}}}";
@@ -315,7 +331,7 @@ fn a_folder_is_zipped_with_its_includes_and_without_its_excludes() {
   actions:
    a:
     function: ./a/
-    exclude: [a/test, "a/*.md", x.md]
+    exclude: [a/test, "a/*.md", y.md]
     include:
      - [top.txt]
      - [top.txt, data/]
@@ -329,7 +345,11 @@ fn a_folder_is_zipped_with_its_includes_and_without_its_excludes() {
     let names: Vec<String> = archive.file_names().map(|name| name.unwrap().into_owned()).collect();
     let expected = "common/deep/v.js common/u.js d/v.js data/top.txt index.js lib/deep/v.js renamed.txt top.txt";
     assert_eq!((names.join(" ").as_str(), action.kind.as_str()), (expected, "nodejs:default"));
-    assert!(lines(&project.warnings)[0].starts_with("m:6:33: `x.md` matches nothing in the folder"));
+    assert!(lines(&project.warnings)[0].starts_with("m:6:33: `y.md` matches nothing in the folder"));
+
+    let manifest = "packages:\n p:\n  actions:\n   a:\n    function: a\n    exclude: [test, '*.md']";
+    let refusals = ["m:6:15: `test` would not be excluded", "m:6:21: `*.md` would not be excluded"];
+    Case { files, ..Case::default() }.refuses(manifest, &refusals);
 
     let manifest = "packages:\n p:\n  actions:\n   a:\n    function: a\n    include: [[none], [top.txt, ../up]]";
     Case { files, ..Case::default() }.refuses(manifest, &["m:6:15: nothing matches `none`", "m:6:23: '../up"]);

@@ -59,8 +59,16 @@ fn a_mistake_in_a_stage_is_reported_with_its_line() {
         let problems = lines(&case(Some("live")).read(&with_live(stage)).problems);
         assert!(problems.iter().any(|it| it.starts_with("m:11:") && it.contains(expected)), "{stage}: {problems:?}");
     }
-    let warnings = lines(&case(Some("live")).project(&with_live("inputs: {regions: eu}")).warnings);
-    assert!(warnings.iter().any(|it| it.ends_with("did you mean `region`?")), "{warnings:?}");
+}
+
+#[test]
+fn a_misspelled_input_of_a_stage_is_refused_unless_both_names_are_meant() {
+    let problems = lines(&case(Some("live")).read(&with_live("inputs: {regions: eu}")).problems);
+    assert!(problems.len() == 1 && problems[0].contains("did you mean `region`?"), "{problems:?}");
+    for inputs in ["inputs: {regions: eu, region: eu}", "inputs: {region2: eu}"] {
+        case(Some("live")).project(&with_live(inputs));
+    }
+    Case { undeploy: true, ..case(Some("live")) }.project(&with_live("inputs: {regions: eu}"));
 }
 
 #[test]
