@@ -120,7 +120,7 @@ fn surprising_parameters_are_pointed_out() {
     let (node, user) = start();
     user.ok(&words("action --kind nodejs:default create echo echo.js"));
     let mistyped = user.run(&words("action invoke echo -p password=hunter2 -r"));
-    assert!(mistyped.code == 0 && mistyped.stderr.starts_with("warning: the key 'password=...'"), "{mistyped:?}");
+    assert!(mistyped.code == 2 && mistyped.stderr.starts_with("error: the key 'password=...'"), "{mistyped:?}");
     assert!(!mistyped.stderr.contains("hunter2"), "{mistyped:?}");
 
     let parameters = json!([{ "key": "A", "value": "x", "init": true }, { "key": "b", "value": 1 }]);

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use cluster_tests::{client_command::ClientCommand, feeds::TIMEOUT, wait};
+use protocol::entity::Parameters;
 use serde_json::{Value, json};
-use whisp_public_api::settings;
+use whisp_public_api::settings::{self, Annotated, Subject};
 
 use super::{start, words};
 
@@ -38,7 +39,7 @@ fn refused_by_dry_run(user: &ClientCommand, header: &str, entries: &[String]) ->
 }
 
 #[test]
-fn a_dry_run_refuses_exactly_the_annotations_that_the_node_refuses() {
+fn a_dry_run_refuses_the_annotations_that_the_node_refuses_and_otherwise_only_mistakes() {
     let (node, user) = start();
     let api = node.api();
     user.ok(&words("action create echo echo.js"));
@@ -76,6 +77,18 @@ fn a_dry_run_refuses_exactly_the_annotations_that_the_node_refuses() {
         let mut by_client = refused_by_dry_run(&user, &format!("packages: {{default: {{{section}: {{"), &entries);
         // As in wskdeploy, a manifest also refuses a token that could admit nobody.
         by_client.retain(|index| by_node.contains(index) || cases[*index].0 != settings::REQUIRE_WHISK_AUTH.name);
+        // The node stores a boolean in quotes, which `whisp` refuses.
+        let annotated = match section {
+            "actions" => Annotated::Function,
+            "sequences" => Annotated::Sequence,
+            _ => Annotated::Rule,
+        };
+        by_client.retain(|index| {
+            let (name, value) = &cases[*index];
+            let mut annotations = Parameters::default();
+            annotations.set(*name, value.clone());
+            by_node.contains(index) || !settings::is_mistake(name, &Subject::new(annotated, &annotations))
+        });
         let differences: Vec<_> =
             by_node.symmetric_difference(&by_client).map(|index| (&cases[*index], by_node.contains(index))).collect();
         assert!(differences.is_empty(), "{section}, with whether the node refuses: {differences:?}");

@@ -34,13 +34,29 @@ fn an_input_without_effect_gets_a_warning() {
     let (_node, user) = start();
     user.ok(&words("action create echo echo.js"));
     user.write("rows.tsv", "id,name\n1,a\n");
-    for (line, warning) in [
-        ("action create flow --sequence echo -p name team", "no effect"),
-        ("action map echo rows.tsv", "is read as one column"),
+    let run = user.run(&words("action map echo rows.tsv"));
+    assert!(run.code == 0 && run.stderr.contains("is read as one column"), "{run:#?}");
+}
+
+#[test]
+fn a_flag_or_a_setting_without_effect_is_refused() {
+    let (node, user) = start();
+    user.ok(&words("action create echo echo.js"));
+    user.ok(&words("action create flow --sequence echo"));
+    let before = node.api().get("/actions").expect(200);
+    let action = "{function: echo.js, annotations: {provide-state: 'false'}}";
+    user.write("manifest.yaml", format!("packages: {{default: {{actions: {{other: {action}}}}}}}"));
+    for (code, line, cause) in [
+        (2, "action create other --sequence echo -p name team", "--param has no effect on a sequence"),
+        (2, "action update flow --timeout 1000", "--timeout has no effect on a sequence"),
+        (2, "action update echo --kind python:default", "--kind has no effect without a source"),
+        (2, r#"action update echo -a provide-api-key "false""#, "counts as `true`"),
+        (1, "deploy", "without quotes"),
     ] {
-        let run = user.run(&words(line));
-        assert!(run.code == 0 && run.stderr.contains(warning), "{run:#?}");
+        assert!(user.fails(code, &words(line)).contains(cause), "{line}");
     }
+    assert_eq!(node.api().get("/actions").expect(200), before);
+    user.ok(&["undeploy"]);
 }
 
 #[test]

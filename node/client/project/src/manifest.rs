@@ -109,11 +109,13 @@ pub(crate) fn read(manifest: &Node, deployment: Option<&Node>, context: Context<
     let mut reader = Reader::new(Context { used_files, ..context });
     reader.manifest(manifest, deployment);
     reader.report_unused_overrides();
-    let mut reading = reader.reading;
+    let (purpose, mut reading) = (reader.context.purpose, reader.reading);
     references::link(&mut reading.project, &mut reading.problems);
     // Linking makes the action of a route a web action, which some settings need.
     let Project { entities, warnings, .. } = &mut reading.project;
-    warnings.extend(entities.iter().flat_map(crate::settings::warnings));
+    if purpose != Purpose::Undeploy {
+        entities.iter().for_each(|entity| crate::settings::check(entity, warnings, &mut reading.problems));
+    }
     reading
 }
 

@@ -5,7 +5,7 @@ use protocol::{
     app::Form,
     entity::{Parameter, Parameters},
 };
-use whisp_client::scalars;
+use whisp_client::{platform, scalars};
 use whisp_public_api::settings::{self, Annotated, Subject};
 
 use crate::{
@@ -13,12 +13,18 @@ use crate::{
     project::{Entity, Spec},
 };
 
-/// The annotations that the manifest gives `entity`, and that have no effect.
-pub(crate) fn warnings(entity: &Entity) -> Vec<Problem> {
+/// Finds the annotations that the manifest gives `entity`, and that have no effect. Evident mistakes are `problems`.
+pub(crate) fn check(entity: &Entity, warnings: &mut Vec<Problem>, problems: &mut Vec<Problem>) {
     let annotations = annotations_of(entity);
-    let Some(subject) = subject(entity, &annotations) else { return Vec::new() };
-    let written = entity.annotation_lines.iter();
-    written.filter_map(|(key, at)| Some(at.problem(settings::warning(key, &subject)?))).collect()
+    let Some(subject) = subject(entity, &annotations) else { return };
+    for (key, at) in &entity.annotation_lines {
+        let Some(message) = settings::warning(key, &subject) else { continue };
+        if settings::is_mistake(key, &subject) && !platform::is_wsk() {
+            problems.push(at.problem(message));
+        } else {
+            warnings.push(at.problem(message));
+        }
+    }
 }
 
 /// The annotations for which a node would refuse `entity`.

@@ -2,7 +2,7 @@
 //!
 //! A host stores any annotation, so a setting can be wrong in two ways. The node refuses some values, which [`refusals`]
 //! finds for the node and for a dry run alike. Other values and misspelled names are stored and have no effect, which
-//! the client's [`warning`] reports. No message shows a value, because it may be a secret.
+//! the client's [`warning`] reports. `whisp` refuses those that [`is_mistake`] recognizes. No message shows a value, because it may be a secret.
 
 pub mod min_warm;
 pub mod protection;
@@ -18,7 +18,10 @@ mod warnings;
 
 use protocol::{RawJson, app, entity::Parameters, level::FeatureLevel};
 
-pub use self::{table::*, warnings::warning};
+pub use self::{
+    table::*,
+    warnings::{is_mistake, warning},
+};
 
 /// One annotation that Whisp interprets.
 #[derive(Debug)]

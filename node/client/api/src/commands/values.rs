@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use whisp_public_api::settings::{self, Annotated, Subject};
 
-use crate::{Error, output, scalars, text};
+use crate::{Error, output, platform, scalars, text};
 
 /// Far above the 1 MB that hosts accept by default.
 const MAX_FILE_BYTES: u64 = 48 << 20;
@@ -92,11 +92,11 @@ impl<F> Assignments<F> {
 }
 
 impl Assignments<Annotations> {
-    /// Like [`Self::read`], and warns of those that have no effect on `entity`.
+    /// Like [`Self::read`], with [`check_settings`] for `entity`.
     pub(crate) fn read_for(&self, entity: Annotated) -> Result<Values, Error> {
         let values = self.read()?;
         let annotations = as_annotations(&values);
-        warn_of_settings(values.keys(), &Subject::new(entity, &annotations));
+        check_settings(values.keys(), &Subject::new(entity, &annotations))?;
         Ok(values)
     }
 }
@@ -105,9 +105,19 @@ pub(crate) fn as_annotations(values: &Values) -> protocol::entity::Parameters {
     values.iter().map(|(key, value)| Parameter::new(key.clone(), &**value)).collect()
 }
 
-/// Warns of each of the annotations `keys` that has no effect on `subject`.
-pub(crate) fn warn_of_settings<'k>(keys: impl IntoIterator<Item = &'k String>, subject: &Subject<'_>) {
-    keys.into_iter().filter_map(|key| settings::warning(key, subject)).for_each(output::warning);
+/// Warns of each of the annotations `keys` that has no effect on `subject`, and fails for an evident mistake.
+pub(crate) fn check_settings<'k>(
+    keys: impl IntoIterator<Item = &'k String>,
+    subject: &Subject<'_>,
+) -> Result<(), Error> {
+    for key in keys {
+        let Some(message) = settings::warning(key, subject) else { continue };
+        if settings::is_mistake(key, subject) && !platform::is_wsk() {
+            return Err(Error::Usage(message));
+        }
+        output::warning(message);
+    }
+    Ok(())
 }
 
 impl<F: Flags> FromArgMatches for Assignments<F> {
@@ -148,9 +158,13 @@ pub fn parse_words(words: &[String]) -> Result<Values, Error> {
 fn parse_pair(key: &str, text: &str) -> Result<(String, Box<RawValue>), Error> {
     // What follows the `=` may be a secret.
     if let Some((name, _)) = key.split_once('=') {
-        output::warning(format_args!(
+        let message = format!(
             "the key '{name}=...' contains '=' and took the next word as its value; to set '{name}', write a space instead"
-        ));
+        );
+        if !platform::is_wsk() {
+            return Err(Error::Usage(message));
+        }
+        output::warning(message);
     }
     // wsk puts quotes around text that is not JSON, so scripts rely on escapes such as `\n`. Text with which that
     // fails, such as `C:\dir`, is taken literally, unless it is evidently JSON with a mistake.

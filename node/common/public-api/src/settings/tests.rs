@@ -34,6 +34,30 @@ fn an_annotation_without_effect_gets_advice_without_its_value() {
 }
 
 #[test]
+fn only_what_is_surely_meant_as_a_setting_is_a_mistake() {
+    for (key, value, entity, expected) in [
+        ("provide-api-key", json!("false"), Function, true),
+        ("provide-state", json!("false"), Binding, true),
+        ("final", json!("true"), Function, true),
+        ("retries", json!(3), Function, true),
+        ("maxRetries", json!(3), Function, true),
+        ("provideState", json!(false), Function, true),
+        ("retry", json!({ "max": 2 }), Trigger, true),
+        ("provide-state", json!(false), Package, true),
+        ("provide-api-key", json!(false), Package, false),
+        ("order", json!(1), Rule, false),
+        ("form", json!("contact"), Function, false),
+        ("feed", json!(true), Package, false),
+        ("conductor", json!(true), Sequence, false),
+        ("raw-http", json!(true), Function, false),
+    ] {
+        let mut annotations = Parameters::default();
+        annotations.set(key.to_owned(), value);
+        assert_eq!(is_mistake(key, &Subject::new(entity, &annotations)), expected, "{key} on {entity:?}");
+    }
+}
+
+#[test]
 fn every_misspelling_of_every_setting_warns() {
     for Setting { name, entities, synonyms, .. } in ALL {
         let mut swapped = name.as_bytes().to_vec();

@@ -8,8 +8,13 @@ use protocol::{
 use super::{
     ALL,
     Annotated::{self, App},
-    Flaw, Setting, Subject, refusals,
+    Flaw, PROVIDE_STATE, Setting, Subject, refusals,
 };
+
+/// Shorter names, such as `feed`, resemble many words.
+const MIN_DISTINCTIVE_NAME: usize = 5;
+/// Shorter synonyms, such as `alert`, are ordinary words.
+const MIN_DISTINCTIVE_SYNONYM: usize = 8;
 
 /// Why the annotation `key` of `subject` does not do what its author probably expects. One of the [`refusals`] gets no
 /// warning.
@@ -38,9 +43,30 @@ pub fn warning(key: &str, subject: &Subject<'_>) -> Option<String> {
     Some(format!("the annotation `{written}` has no effect; {advice}"))
 }
 
+/// Whether the annotation `key`, which has a [`warning`], is surely meant as a setting and changes nothing or the opposite.
+/// A short word such as `order` or `form` may be the user's own annotation.
+pub fn is_mistake(key: &str, subject: &Subject<'_>) -> bool {
+    let Some((value, setting)) = subject.annotations.get(key).zip(intended(key, subject.entity)) else { return false };
+    let singular = singular(key);
+    let is_distinctive = singular.len() >= MIN_DISTINCTIVE_SYNONYM
+        || setting.name.len() >= MIN_DISTINCTIVE_NAME && resembles(&singular, setting.name);
+    if !setting.is_read_on(subject.entity) {
+        // Only `provide-state` is on by default, so turning another one off asks for nothing.
+        is_distinctive && (is_on(value) || setting.name == PROVIDE_STATE.name)
+    } else if key != setting.name {
+        is_distinctive
+    } else {
+        value.read::<bool>().is_err() && matches!(setting.flaw(subject), Some(Flaw::Surprising(_)))
+    }
+}
+
+fn singular(key: &str) -> String {
+    letters(key).replace("ies", "y")
+}
+
 /// The setting that `key` is or resembles.
 fn intended(key: &str, entity: Annotated) -> Option<&'static Setting> {
-    let singular = letters(key).replace("ies", "y");
+    let singular = singular(key);
     ALL.iter().find(|setting| {
         let is_synonym = setting.is_read_on(entity) && setting.synonyms.contains(&singular.as_str());
         is_synonym || resembles(&singular, setting.name)

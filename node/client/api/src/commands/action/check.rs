@@ -73,10 +73,7 @@ fn try_fork(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Erro
 
 fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
     if !update.client.build_support()?.checks {
-        output::warning(
-            "the function is not checked, because the host is older than Whisp 0.5 or only simulates containers",
-        );
-        return Ok(Preparation::None);
+        return Err(unchecked("The host is older than Whisp 0.5, or only simulates containers."));
     }
     let (outcome, preparation) = update.check()?;
     if let LoadOutcome::Failed(failure) = &outcome {
@@ -84,8 +81,12 @@ fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> 
         return Err(Error::Failed("the function cannot load, so nothing was stored".to_owned()));
     }
     if let Some(reason) = outcome.skip_reason() {
-        output::warning(format_args!("the function is not checked. {reason}"));
+        return Err(unchecked(reason));
     }
     check::warnings(&outcome).iter().for_each(output::warning);
     Ok(preparation)
+}
+
+fn unchecked(reason: &str) -> Error {
+    Error::Failed(format!("the function cannot be checked, so nothing was stored. {reason} Omit --check to store it."))
 }

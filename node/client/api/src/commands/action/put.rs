@@ -14,7 +14,7 @@ use crate::{
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
         suggest,
-        values::{Annotations, Assignments, Pair, Parameters, Values, as_annotations, pairs, raw, warn_of_settings},
+        values::{Annotations, Assignments, Pair, Parameters, Values, as_annotations, check_settings, pairs, raw},
     },
     image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
     output, platform, secrets,
@@ -146,7 +146,7 @@ impl Put {
             let flags = [(WEB_EXPORT, is_web), (RAW_HTTP, web == Web::Raw), (FINAL, is_web || asks_for_final)];
             annotations.extend(flags.map(|(key, value)| (key.to_owned(), raw(value))));
         }
-        warn_of_annotations(&given_keys, &annotations, definition.exec.as_ref(), write);
+        check_annotations(&given_keys, &annotations, definition.exec.as_ref(), write)?;
         // The versions of a canary must agree on it.
         if canary.is_none() {
             parameters::protect(&target, write, &definition, &mut annotations)?;
@@ -168,11 +168,16 @@ impl Put {
             Write::Update if may_become_strict => target.find()?,
             Write::Update if may_build || own_image.is_some() || !self.build.is_empty() => target.find()?,
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
-            // Only a warning depends on it, and the update itself reports what is wrong with the host.
-            Write::Update if !definition.parameters.is_empty() => target.find().unwrap_or_default(),
+            // The update itself reports what is wrong with the host.
+            Write::Update
+                if !definition.parameters.is_empty() || !definition.limits.is_empty() && !platform::is_wsk() =>
+            {
+                target.find().unwrap_or_default()
+            }
             Write::Update | Write::Create => None,
         };
         let stored = stored.unwrap_or_default();
+        self.check_flags(definition.exec.as_ref().unwrap_or(&stored.exec).components.is_some())?;
         if may_become_strict && is_web(&stored, &annotations) && stored.annotation::<Value>(WEB_STRICT).is_none() {
             annotations.insert(WEB_STRICT.to_owned(), raw(true));
         }
@@ -211,8 +216,6 @@ impl Put {
         warnings.extend(removal.filter(|_| stored.is_ok()));
         warnings.iter().for_each(output::warning);
         let stored = stored.map_err(target.unable(write.verb()))?;
-        let is_sequence = stored.json::<Entity>().is_ok_and(|stored| stored.exec.components.is_some());
-        self.warn_of_ignored_flags(is_sequence);
         if write == Write::Update && !platform::is_wsk() {
             limits::warn_if_excluded(&target, &stored);
         }
@@ -234,8 +237,8 @@ impl Put {
         Ok(Some(image))
     }
 
-    /// Only the host's reply shows whether an update without a source was one of a sequence.
-    fn warn_of_ignored_flags(&self, is_sequence: bool) {
+    /// Refuses the flags that would have no effect. `wsk` accepts them.
+    fn check_flags(&self, is_sequence: bool) -> Result<(), Error> {
         let of_code = [("--kind", self.kind.is_some()), ("--main", self.main.is_some()), ("--native", self.native)];
         let of_image = [("--docker", self.docker.is_some())];
         let of_containers = [
@@ -258,13 +261,19 @@ impl Put {
         } else if self.native {
             (of_image.to_vec(), "with --native")
         } else {
-            return;
+            return Ok(());
         };
         let given: Vec<&str> = flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)).collect();
-        if !given.is_empty() {
-            let verb = if given.len() == 1 { "has" } else { "have" };
-            output::warning(format_args!("{} {verb} no effect {reason}", given.join(" and ")));
+        if given.is_empty() {
+            return Ok(());
         }
+        let verb = if given.len() == 1 { "has" } else { "have" };
+        let message = format!("{} {verb} no effect {reason}", given.join(" and "));
+        if !platform::is_wsk() {
+            return Err(Error::Usage(message));
+        }
+        output::warning(message);
+        Ok(())
     }
 
     fn limits(&self) -> Values {
@@ -334,11 +343,16 @@ impl Put {
 }
 
 /// `annotations` also has those that flags have set. Without a new `exec`, the action counts as a function.
-fn warn_of_annotations(given_keys: &[String], annotations: &Values, exec: Option<&Exec>, write: Write) {
+fn check_annotations(
+    given_keys: &[String],
+    annotations: &Values,
+    exec: Option<&Exec>,
+    write: Write,
+) -> Result<(), Error> {
     let (annotations, kind) = (as_annotations(annotations), exec.map(|exec| exec.kind.as_str()));
     let entity = if kind == Some("sequence") { Annotated::Sequence } else { Annotated::Function };
     let subject = Subject { is_complete: write == Write::Create, kind, ..Subject::new(entity, &annotations) };
-    warn_of_settings(given_keys, &subject);
+    check_settings(given_keys, &subject)
 }
 
 /// Without a new `exec`, the stored one decides.
