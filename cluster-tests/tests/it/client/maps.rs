@@ -58,6 +58,8 @@ fn the_last_attempt_of_the_reducer_decides_the_exit_code() {
     assert_eq!((failed.code, lines(&failed.stdout)), (246, vec![json!({"value": 1})]), "{failed:?}");
     assert!(user.ok(&["map", "status", words(&failed.stderr)[2]]).contains("application error"));
     assert!(user.ok(&words("map list")).contains("succeeded, reducer failed"));
+    let later = user.run(&["map", "results", words(&failed.stderr)[2]]);
+    assert!(later.code == 246 && later.stderr.contains("sum has failed"), "{later:?}");
     let letters = user.json(&words("dlq list"));
     assert!(failed.stderr.contains(letters[0]["lastAttempt"].as_str().unwrap()), "{failed:?}");
 

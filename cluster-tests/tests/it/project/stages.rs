@@ -22,6 +22,22 @@ fn refuses(user: &ClientCommand, line: &str, cause: &str) {
 }
 
 #[test]
+fn a_choice_that_a_variable_would_override_is_refused() {
+    let mut user = ClientCommand::unconfigured(program());
+    for (name, host) in [("staging", "http://127.0.0.1:1"), ("production", "http://127.0.0.1:2")] {
+        user.ok(&["context", "add", name, "--apihost", host, "--auth", &format!("{name}:key")]);
+    }
+    user.set_variable("WHISP_APIHOST", "http://127.0.0.1:2");
+    user.ok(&["context", "use", "production"]);
+    assert!(user.fails(2, &["context", "use", "staging"]).contains("WHISP_APIHOST would override"));
+    let contexts = user.json(&["context", "list"]);
+    assert_eq!(contexts.as_array().unwrap().iter().find(|it| it["current"] == true).unwrap()["name"], "production");
+
+    user.set_variable("WHISP_AUTH", "other:key");
+    assert!(user.fails(2, &["login", "--force"]).contains("WHISP_AUTH would override"));
+}
+
+#[test]
 fn a_stage_reaches_only_its_own_cluster_from_a_laptop_and_from_ci() {
     let (staging, staging_owner) = start(dev_options());
     let (production, production_owner) = start(dev_options());

@@ -150,7 +150,17 @@ fn wrong_requests_start_nothing_and_a_repeated_one_starts_one_task() {
 
     let input = File::open(user.write("input", "data")).unwrap();
     let piped = user.command(&["app", "run", "shop", "--", "cat"]).stdin(input).output().unwrap();
-    assert!(String::from_utf8_lossy(&piped.stderr).contains("stdin does not reach the task"), "{piped:?}");
+    let is_refused = String::from_utf8_lossy(&piped.stderr).contains("stdin does not reach a task");
+    assert!(is_refused && !piped.status.success(), "{piped:?}");
+    assert_eq!(user.json(&["app", "tasks", "shop"]).as_array().unwrap().len(), 1);
+
+    // The input of a loop is not meant for the commands in it.
+    let template = user.command(&[]);
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", r#"printf 'a\nb\n' | while read -r name; do "$0" app run shop -- echo "$name"; done"#]);
+    shell.arg(template.get_program()).envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let looped = shell.output().unwrap();
+    assert_eq!(looped.stdout, b"a\nb\n", "{looped:?}");
 }
 
 #[test]

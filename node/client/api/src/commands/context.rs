@@ -128,15 +128,29 @@ fn list(json: bool) -> Result<(), Error> {
 
 fn choose(Named { name, json }: &Named) -> Result<(), Error> {
     contexts::existing_path(name)?;
-    contexts::set_current(name)?;
-    let variables = [HOST_VARIABLES, KEY_VARIABLES, [contexts::VARIABLE, contexts::FILE_VARIABLE]].concat();
-    for variable in variables.into_iter().filter(|name| connection::variable(name).is_some()) {
-        output::warning(format_args!("{variable} overrides this choice; unset it"));
+    if let Some(variable) = overriding_variable(name)? {
+        return Err(Error::Usage(format!(
+            "{variable} would override the context {name}; unset it, or give each command --context {name}"
+        )));
     }
+    contexts::set_current(name)?;
     if *json {
         return output::json(&json!({ "current": name }));
     }
     output::ok(format_args!("using context {}", output::bold(name)))
+}
+
+/// A variable with which later commands would use another host or key than the context `name` has.
+fn overriding_variable(name: &str) -> Result<Option<&'static str>, Error> {
+    let context = contexts::find(name)?;
+    let stored = |property| context.as_ref().and_then(|file| file.get(property));
+    let of_files = [(contexts::VARIABLE, Some(name)), (contexts::FILE_VARIABLE, Some(""))];
+    let of_hosts = HOST_VARIABLES.map(|variable| (variable, stored("APIHOST")));
+    let of_keys = KEY_VARIABLES.map(|variable| (variable, stored("AUTH")));
+    let differs = |&(variable, own): &(&str, Option<&str>)| {
+        connection::variable(variable).zip(own).is_some_and(|(value, own)| value.trim() != own)
+    };
+    Ok([of_files, of_hosts, of_keys].concat().into_iter().find(differs).map(|(variable, _)| variable))
 }
 
 fn remove(Named { name, json }: &Named) -> Result<(), Error> {

@@ -56,6 +56,9 @@ impl Login {
         if self.connection.auth.as_ref().is_some_and(|key| !key.is_empty()) {
             return Err(Error::Usage("`whisp login` takes no key; save one with `whisp property set --auth`".into()));
         }
+        if let Some(name) = connection::KEY_VARIABLES.into_iter().find(|name| connection::variable(name).is_some()) {
+            return Err(Error::Usage(format!("{name} would override the key of the sign-in; unset it")));
+        }
         let mut file = Properties::load()?;
         let path = file.path().ok_or_else(|| Error::Usage("No properties file; set WSK_CONFIG_FILE".to_owned()))?;
         let path = path.display().to_string();
@@ -77,9 +80,6 @@ impl Login {
         // Other tools would go on to address the previous key's namespace.
         file.unset("NAMESPACE");
         file.save()?;
-        for name in connection::KEY_VARIABLES.into_iter().filter(|name| connection::variable(name).is_some()) {
-            output::warning(format_args!("{name} overrides the key in {path}; unset it"));
-        }
         issued.warnings.iter().for_each(|warning| output::warning(cell(warning)));
         if self.connection.json {
             if let Some(members) = json.as_object_mut() {

@@ -3,7 +3,10 @@
 use std::{
     fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions},
     io,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    os::unix::{
+        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
+        process::parent_id,
+    },
     path::Path,
 };
 
@@ -54,6 +57,12 @@ pub(crate) fn terminal_width() -> Option<usize> {
 /// Whether bytes are waiting on standard input. They stay unread.
 pub fn has_pending_input() -> bool {
     rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|bytes| bytes > 0)
+}
+
+/// Whether stdin is known to be that of the parent process too, and so was not redirected for this command.
+pub fn is_input_inherited() -> bool {
+    let identity = |process: &str| fs::metadata(format!("/proc/{process}/fd/0")).ok().map(|it| (it.dev(), it.ino()));
+    identity("self").is_some_and(|own| Some(own) == identity(&parent_id().to_string()))
 }
 
 /// Reads one line from the terminal without showing it.

@@ -82,6 +82,11 @@ pub fn has_pending_input() -> bool {
     input.stream_position().is_ok_and(|position| position < length)
 }
 
+/// Windows does not show the handles of the parent process.
+pub fn is_input_inherited() -> bool {
+    false
+}
+
 /// Password libraries would return the first line of a pasted key, and leave the rest to the shell.
 pub fn prompt_hidden(prompt: &str) -> io::Result<HiddenInput> {
     let (console, mut mode) = (io::stdin().as_raw_handle(), 0);

@@ -88,7 +88,7 @@ pub struct Cancel {
 impl Run {
     pub(super) fn run(self) -> Result<(), Error> {
         let (host, name, _) = self.target.open()?;
-        let has_warned = warn_of_input();
+        refuse_input("nothing was started")?;
         let id = self.submit(&host, &name)?;
         let is_json = self.target.connection.json;
         if stderr().is_terminal() {
@@ -98,12 +98,9 @@ impl Run {
         if self.detach {
             return Ok(if is_json { terminal::json(&json!({ "id": id })) } else { terminal::line(&id.to_string()) }?);
         }
-        let outcome = follow(&host, &name, id, is_json);
-        if !has_warned {
-            // The other end of a pipe may have been slow.
-            warn_of_input();
-        }
-        outcome
+        follow(&host, &name, id, is_json)?;
+        // The other end of a pipe may have been slow.
+        refuse_input("the task has run without it")
     }
 
     fn submit(&self, host: &Host, name: &str) -> Result<ActivationId, Error> {
@@ -245,13 +242,15 @@ pub(super) fn shell_command(words: &[String]) -> String {
     }
 }
 
-/// Returns whether it has warned. The input stays unread, because it may be the rest of the calling script.
-fn warn_of_input() -> bool {
-    let has_input = !stdin().is_terminal() && platform::has_pending_input();
-    if has_input {
-        terminal::warning("the input on stdin does not reach the task; pass data as arguments or from a URL instead");
+/// Fails if input was sent to this command. Inherited input is the rest of the calling script or loop, and stays unread.
+fn refuse_input(consequence: &str) -> Result<(), Error> {
+    if stdin().is_terminal() || !platform::has_pending_input() || platform::is_input_inherited() {
+        return Ok(());
     }
-    has_input
+    Err(Error::Failed(format!(
+        "the input on stdin does not reach a task, so {consequence}; pass data as arguments or from a URL, or add \
+         `</dev/null` if the input is not meant for the task"
+    )))
 }
 
 /// Unlike [`Target::open`], this works for a deleted app.

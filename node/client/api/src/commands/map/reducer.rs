@@ -6,7 +6,7 @@ use protocol::retry::annotation::NEXT_ATTEMPT;
 use serde_json::Value;
 use whisp_base::backoff::Backoff;
 
-use super::{FAILED, api::Maps};
+use super::{FAILED, api::Maps, status::Status};
 use crate::{Error, Name, commands::activation::record::Activation, output};
 
 const MAX_RESULT_CHARS: usize = 1000;
@@ -20,13 +20,17 @@ enum Outcome {
 }
 
 /// `first` is the activation ID of the first attempt.
-pub(super) fn follow(maps: &Maps, map: &str, name: &str, first: &str) -> Result<(), Error> {
+pub(super) fn follow(maps: &Maps, status: &Status, name: &str, first: &str) -> Result<(), Error> {
+    let map = &*output::clean(&status.id);
     output::stderr_line(&format!("waiting for {name} with id {first}"));
     let mut poll = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
     loop {
         match outcome(maps, name, first).map_err(|error| error.context(format!("Unable to wait for {name}")))? {
             Outcome::Pending => thread::sleep(poll.next_delay()),
             Outcome::Recorded(record) => return report(map, name, &record),
+            Outcome::Unrecorded if status.has_reducer_failed() => {
+                return Err(failure(map, &format!("{name} has failed, and its record is gone")));
+            }
             Outcome::Unrecorded => {
                 output::warning(format_args!("the outcome of {name} is {UNKNOWN}"));
                 return Ok(());
@@ -47,8 +51,12 @@ pub(super) fn describe(maps: &Maps, name: &str, first: &str) -> Result<String, E
     })
 }
 
-pub(super) fn how_to_repeat(map: &str) -> String {
-    format!("to repeat it, once the cause is corrected: `whisp map rerun {map}`")
+/// Reports that the reducer of `map` has failed.
+pub(super) fn failure(map: &str, message: &str) -> Error {
+    output::error(message);
+    let advice = format!("to repeat it, once the cause is corrected: `whisp map rerun {map}`");
+    output::stderr_line(&format!("  {}", output::advice(advice)));
+    Error::Reported(FAILED)
 }
 
 fn report(map: &str, name: &str, record: &Activation) -> Result<(), Error> {
@@ -58,9 +66,7 @@ fn report(map: &str, name: &str, record: &Activation) -> Result<(), Error> {
         shown += &output::advice(format_args!("...; `whisp activation result {id}` prints all of it"));
     }
     if !record.response.success {
-        output::error(format_args!("{name} failed with id {id}: {shown}"));
-        output::stderr_line(&format!("  {}", output::advice(how_to_repeat(map))));
-        return Err(Error::Reported(FAILED));
+        return Err(failure(map, &format!("{name} failed with id {id}: {shown}")));
     }
     output::stderr_line(&format!("ok: {name} returned {shown}"));
     Ok(())

@@ -252,10 +252,12 @@ fn report(maps: &Maps, status: &Status, selection: Selection, first_failure: Opt
         }
     };
     match (status.reducer(), status.reducer_activation()) {
-        (Some(name), Some(activation)) if selection.follow => reducer::follow(maps, id, &name, &activation)?,
+        (Some(name), Some(activation)) if selection.follow => reducer::follow(maps, status, &name, &activation)?,
         (Some(name), Some(activation)) if status.has_reducer_failed() => {
-            output::warning(format_args!("{name} has failed; see `whisp activation result {activation}`"));
-            note(reducer::how_to_repeat(id));
+            return Err(reducer::failure(
+                id,
+                &format!("{name} has failed; see `whisp activation result {activation}`"),
+            ));
         }
         (Some(name), Some(activation)) => note(format!("invoked {name}; see `whisp activation result {activation}`")),
         (Some(name), None) => note(format!("{name} was not invoked")),
