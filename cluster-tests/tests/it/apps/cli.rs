@@ -216,6 +216,32 @@ fn dev_runs_a_folder_without_a_manifest() {
     assert!(dev.end_with(rustix::process::Signal::INT).success());
 }
 
+#[test]
+fn an_app_that_its_manifest_restricts_is_not_published_by_the_other_command() {
+    let (_node, user) = start();
+    user.write("manifest.yaml", "apps: {admin: {source: admin, access: team}}");
+    user.write("admin/index.html", "hello");
+    assert!(refusal(&user, &["app", "deploy", "admin", "admin"]).contains("restricts the access"));
+    assert_eq!(user.json(&["app", "list"]), json!([]));
+    user.ok(&["app", "deploy", "admin", "admin", "--access", "public"]);
+}
+
+#[test]
+fn a_version_that_answers_500_does_not_replace_one_that_works() {
+    let (node, user) = start();
+    let code = "require('http').createServer((q, r) => {
+        console.log('serving with', process.env.STATUS);
+        r.writeHead(q.url == '/' ? +process.env.STATUS : 200).end();
+    }).listen(process.env.PORT);";
+    user.write("shop/server.js", code);
+    user.ok(&["app", "deploy", "shop", "shop", "--env", "STATUS=200"]);
+    let refused = refusal(&user, &["app", "env", "set", "shop", "STATUS=500"]);
+    assert!(refused.contains("answered 500 to GET /") && refused.contains("serving with 500"), "{refused}");
+    assert_eq!(visit(&url_of(&node, "shop")).0, 200);
+    user.ok(&["app", "env", "set", "shop", "STATUS=503"]);
+    assert_eq!(visit(&url_of(&node, "shop")).0, 503);
+}
+
 mod slow {
     use std::process::Command;
 

@@ -13,6 +13,7 @@
 //! | `hosts` | The namespace's host names, and `whisp app host` |
 //! | `certificates` | Waits for their certificates |
 //! | `ingress` | Who may reach an app, and `whisp app access` |
+//! | `declared_access` | Keeps `whisp app deploy` from publishing an app that a manifest restricts |
 //! | `release`, `commit` | Store a version, with its Git commit |
 //! | `rollout` | Watches the cluster put a version into service |
 //! | `versions`, `env_command` | `whisp app versions`, `rollback`, `restart` and `abort`; `whisp app env` |
@@ -22,6 +23,7 @@
 pub(crate) mod bundle;
 pub(crate) mod certificates;
 pub(crate) mod commit;
+mod declared_access;
 mod deploy;
 mod describe;
 mod env_command;

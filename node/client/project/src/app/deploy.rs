@@ -146,6 +146,9 @@ impl Arguments {
         }
         let hosts = Hosts::read(&host)?;
         let (stored, inherited) = self.stored(&host, &name)?;
+        if stored.is_none() && self.access.is_none() {
+            super::declared_access::check(self.path()).map_err(failed)?;
+        }
         let named =
             stored.as_ref().and_then(|stored| serde_json::from_value(json!(stored.annotation_map().get(SECRETS))).ok());
         let secrets = self.secrets.apply(&host.client, named.unwrap_or_default())?;

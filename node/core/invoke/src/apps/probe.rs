@@ -20,6 +20,8 @@ use crate::{
 };
 
 const PEER_LOST: &str = "The node that started the app was lost.";
+/// The statuses of a page that fails. An app answers 503 on purpose, such as during maintenance.
+const BROKEN: [u16; 3] = [500, 502, 504];
 
 /// A version that has started and answered.
 #[doc(hidden)]
@@ -47,21 +49,24 @@ impl Apps {
     ) -> Result<Probed, Failure> {
         let target = self.target(name, Some(Selector::Revision(revision))).await?;
         sites.check(&self.0.context.entities, &target.action, &target.app).await?;
-        self.probe(&target).await
+        self.probe(name, &target).await
     }
 
     /// Starts a server of `target`, here or on a peer, probes it, tries the workers, and then starts its warm containers.
     /// Cancel safe.
     ///
-    /// Without a configured probe any response will do, because an app need not serve `GET /`. But there must be one: a
-    /// server such as gunicorn opens its port before it loads the app.
+    /// Without a configured probe any response but a [regression](Self::refuse_regression) will do, because an app need not
+    /// serve `GET /`. But there must be one: a server such as gunicorn opens its port before it loads the app.
     ///
     /// # Errors
     /// [`FailureKind::Unavailable`] says nothing about the version.
     #[boxed]
-    async fn probe(&self, target: &Target) -> Result<Probed, Failure> {
-        let has_server = target.app.form != Form::Static && !target.app.no_web;
-        let probed = if has_server { self.probe_one(target).await? } else { Probed::default() };
+    async fn probe(&self, name: &FullyQualifiedName, target: &Target) -> Result<Probed, Failure> {
+        let (has_server, path) = (has_server(target), target.app.probe.as_deref());
+        let probed = if has_server { self.probe_one(target, path).await? } else { Probed::default() };
+        if let Some(status) = probed.status.filter(|status| BROKEN.contains(status)) {
+            self.refuse_regression(name, target, status).await?;
+        }
         self.trials().try_workers(target, &ProposedVariables::default()).await?;
         if has_server {
             self.warm_up(target).await;
@@ -69,9 +74,32 @@ impl Apps {
         Ok(probed)
     }
 
-    async fn probe_one(&self, target: &Target) -> Result<Probed, Failure> {
-        let is_configured = target.app.probe.is_some();
-        let mut probe = Probe::new(&self.0.launcher, &target.action, target.app.probe.as_deref().unwrap_or("/"));
+    /// Fails if `candidate`, which has answered `GET /` with `status`, would replace a version that does better. One that
+    /// cannot be asked is no reason to hold back its successor.
+    async fn refuse_regression(
+        &self,
+        name: &FullyQualifiedName,
+        candidate: &Target,
+        status: u16,
+    ) -> Result<(), Failure> {
+        let Ok(serving) = self.target(name, None).await else { return Ok(()) };
+        let works = has_server(&serving)
+            && self.probe_one(&serving, None).await.is_ok_and(|probed| probed.status.is_some_and(|it| it < 500));
+        if !works {
+            return Ok(());
+        }
+        let cause = format!(
+            "The app answered {status} to GET /, and the version in service does not. If that is intended, give the app a \
+             probe."
+        );
+        let output = candidate.action.mask_lines(self.connect(candidate, Reuse::Never).await?.last_output().await);
+        Err(Failure { kind: FailureKind::DidNotStart, cause, output })
+    }
+
+    /// `path` is the configured probe. Without one, this reports the answer to `GET /`.
+    async fn probe_one(&self, target: &Target, path: Option<&str>) -> Result<Probed, Failure> {
+        let is_configured = path.is_some();
+        let mut probe = Probe::new(&self.0.launcher, &target.action, path.unwrap_or("/"));
         let mut upstream = self.connect(target, Reuse::Never).await?;
         let start_time = upstream.start_time().unwrap_or_default();
         // The container may be an old one, or on a peer of release 0.3.0, so it need not have passed the gate just now.
@@ -131,4 +159,8 @@ impl Apps {
         }
         Ok(if visit.follow(&response).is_some() { 508 } else { response.status })
     }
+}
+
+fn has_server(target: &Target) -> bool {
+    target.app.form != Form::Static && !target.app.no_web
 }

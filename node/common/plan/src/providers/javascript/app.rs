@@ -51,6 +51,7 @@ pub(super) fn complete(project: &Project, settings: &PlanSettings, plan: &mut Bu
     planner.add_steps(plan)?;
     name_foreign_settings(project, settings, plan);
     if plan.form() == Some(Form::Server) {
+        planner.refuse_development_server()?;
         planner.describe_server(plan);
     }
     if runs_commands(plan) {
@@ -326,16 +327,30 @@ impl AppPlanner<'_> {
         }
     }
 
-    /// Adds stickiness, a fixed port and warnings.
-    fn describe_server(&self, plan: &mut BuildPlan) {
-        if let Some(call) = self.start.iter().find(|call| call.is_development_server()) {
-            plan.warnings.push(format!(
-                "the app runs the development server of `{}`, which is slow and may publish the source; name a production \
-                 server with --command, or the built site with --form static --static DIR",
+    /// Such a server gives visitors the source, and often other files of the project. It runs only if the user names the
+    /// command. A node builds the app that the client has chosen, which may be one from an earlier release.
+    fn refuse_development_server(&self) -> Result<(), PlanRefusal> {
+        let serves_build = |call: &ProgramCall| {
+            matches!(
+                (call.program.as_str(), call.subcommand()),
+                ("nest", _) | (_, "preview") | ("docusaurus" | "vitepress", "serve")
+            )
+        };
+        let is_chosen = self.settings.command.is_some() || self.settings.app.is_some();
+        if let Some(call) =
+            self.start.iter().find(|call| !is_chosen && call.is_development_server() && !serves_build(call))
+        {
+            refuse!(
+                "the app would run the development server of `{}`, which publishes the source; name the built site with \
+                 --form static --static DIR, or the server that you want with --command",
                 call.program
-            ));
+            );
         }
+        Ok(())
+    }
 
+    /// Adds stickiness and a fixed port.
+    fn describe_server(&self, plan: &mut BuildPlan) {
         if (self.package.uses("socket.io") || self.project.root.uses("socket.io")) && !self.settings.no_sticky {
             plan.app_mut().sticky = true;
             plan.reasons.push("Socket.IO keeps sessions in memory".to_owned());

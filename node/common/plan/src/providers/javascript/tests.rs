@@ -115,8 +115,11 @@ fn a_framework_runs_its_production_build() {
 fn flags_choose_between_a_development_server_and_its_site() {
     let files = [("package.json", r#"{"scripts": {"start": "ng serve", "build": "ng build"}}"#)];
     assert_eq!(detected(&files, json!({ "static": "www" }))["form"], "static");
-    let kept = planned(&files, json!({ "port": 4200 }));
-    assert!(kept.command() == Some("ng serve") && kept.warnings[0].contains("development server"), "{kept:?}");
+    refused(&files, json!({ "port": 4200 }), &["development server of `ng`", "--command"]);
+    refused(&[files[0], ("Procfile", "web: npm start")], Value::Null, &["development server of `ng`"]);
+    assert_eq!(planned(&files, json!({ "command": "ng serve" })).command(), Some("ng serve"));
+    let nest = [("package.json", r#"{"scripts": {"start": "nest start"}}"#), ("Procfile", "web: npm start")];
+    assert!(planned(&nest, Value::Null).command().is_some());
 }
 
 #[test]
