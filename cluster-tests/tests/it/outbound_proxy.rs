@@ -7,6 +7,7 @@ use std::{
 
 use cluster_tests::{
     archive::Zip,
+    background::Background,
     client_command::ClientCommand,
     node::{Options, TestNode, program},
     notifications::NotificationReceiver,
@@ -79,4 +80,24 @@ fn builds_workers_and_the_node_use_the_proxy_within_their_rules() {
 
     proxy.wait_for_log(&format!("CONNECT {ca}"));
     assert!(!node.log().contains(PASSWORD));
+}
+
+#[test]
+fn a_node_does_not_start_if_its_containers_would_reach_the_wrong_server() {
+    let start = |user: &ClientCommand, flags: &[&str], cause: &str| {
+        let mut node = Background::start(user.command(&["start", "--config", "whisp.toml"]).args(flags));
+        node.wait_for(cause);
+        assert!(!node.wait().success());
+    };
+    let mut user = ClientCommand::unconfigured(program());
+    // With no attempts, the C library fails each lookup without sending a query.
+    user.set_variable("RES_OPTIONS", "attempts:0");
+    user.write("whisp.toml", "data_dir = 'a'\n[egress]\nproxy = 'http://proxy.invalid:3128'\n");
+    start(&user, &["--api-addr", "127.0.0.1:0", "--backend", "simulated"], "which containers must be kept from");
+
+    // Containers on the host's network call the API at 127.0.0.1.
+    let stranger = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = format!("127.0.0.2:{}", stranger.local_addr().unwrap().port());
+    user.write("whisp.toml", "data_dir = 'b'\n[development]\nhost_network = true\n");
+    start(&user, &["--dev", "--api-addr", &address], "where actions call the API");
 }

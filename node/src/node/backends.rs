@@ -30,7 +30,7 @@ pub(crate) async fn start(
     work: &Runtime,
     registry: &mut Registry,
 ) -> Result<(Arc<dyn Backend>, Egress), NodeError> {
-    let config = &egress::with_proxy_closed(config).await;
+    let config = &egress::with_proxy_closed(config).await?;
     let egress = egress::start(config, api_addr, work)?;
     let process = async || process_backend(config, image_options(config, manifest, &egress), api_addr, work).await;
     let mut docker = async || {

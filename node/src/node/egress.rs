@@ -29,20 +29,17 @@ pub(super) fn start(config: &NodeConfig, api_addr: SocketAddr, work: &Runtime) -
 }
 
 /// Adds the firewall rule that keeps tenants from going around their relays to a proxy without a password.
-pub(super) async fn with_proxy_closed(config: &NodeConfig) -> NodeConfig {
+/// A development node has no tenants, and must start while its company's network is out of reach.
+pub(super) async fn with_proxy_closed(config: &NodeConfig) -> Result<NodeConfig, NodeError> {
     let mut config = config.clone();
     let network = &mut config.process.network;
-    let Some(proxy) = &network.proxy else { return config };
+    let Some(proxy) = &network.proxy else { return Ok(config) };
     match proxy.open_addresses().await {
         Ok(addresses) => network.access.open_proxy = addresses,
-        Err(error) => tracing::warn!(
-            target: LOG_TARGET,
-            %proxy,
-            %error,
-            "cannot resolve the proxy, so containers are not kept from it; add it to containers.denied_networks"
-        ),
+        Err(_) if config.dev => {}
+        Err(source) => return Err(NodeError::UnresolvedProxy { proxy: proxy.to_string(), source }),
     }
-    config
+    Ok(config)
 }
 
 fn install_proxy(config: &NodeConfig, work: &Runtime) -> Result<(), NodeError> {

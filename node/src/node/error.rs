@@ -25,6 +25,13 @@ pub enum NodeError {
     HalfRestored(String),
     #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: std::io::Error },
+    #[error("cannot listen on {address}, where actions call the API with their keys: {source}; choose another port")]
+    ActionsAddressTaken { address: SocketAddr, source: std::io::Error },
+    #[error(
+        "cannot resolve the proxy {proxy}, which containers must be kept from: {source}; set egress.proxy to its \
+         address, or to \"\" for none"
+    )]
+    UnresolvedProxy { proxy: String, source: std::io::Error },
     #[error(transparent)]
     Enter(#[from] EnterError),
     #[error(transparent)]

@@ -1,6 +1,7 @@
 //! Binds, opens and serves the sockets of the public API.
 
 use std::{
+    io::ErrorKind,
     net::{SocketAddr, TcpListener},
     os::fd::OwnedFd,
     sync::Arc,
@@ -42,12 +43,11 @@ pub(super) fn listen_plain(shared: &Shared<'_>, bound: OwnedFd) -> Result<Vec<Tc
         // The only address on this host that containers can reach.
         match sockets::listen(api_host) {
             Ok(listener) => plain.push(listener),
+            Err(NodeError::Listen { address, source }) if source.kind() == ErrorKind::AddrInUse => {
+                return Err(NodeError::ActionsAddressTaken { address, source });
+            }
             Err(error) if api_host.ip().is_loopback() => {
-                tracing::warn!(
-                    target: STARTUP_LOG_TARGET,
-                    %error,
-                    "failed to listen on the API address for actions; they may reach another process there"
-                );
+                tracing::warn!(target: STARTUP_LOG_TARGET, %error, "actions cannot call the API");
             }
             Err(error) => return Err(error),
         }

@@ -19,7 +19,8 @@ pub(super) enum Firewall {
 }
 
 impl Firewall {
-    /// `dns`: the name servers configured for containers. An error says why the allowed networks cannot be honoured.
+    /// `dns`: the name servers configured for containers. An error says why the allowed or denied networks cannot be
+    /// honoured.
     pub async fn start(network: &Network, options: DockerOptions, dns: &[String]) -> Result<Self, String> {
         if let Some(port) = options.access.loopback_ports.first() {
             return Err(format!(
@@ -27,12 +28,7 @@ impl Firewall {
                  another address of this host and list that"
             ));
         }
-        let missing = |reason: &str, remedy| match options.access.is_empty() {
-            true => Ok(Self::Missing { warning: warning(reason, remedy, network.bridge(), &options) }),
-            false => {
-                Err(format!("containers.allowed_networks needs the node's firewall rules, but {reason}; {remedy}"))
-            }
-        };
+        let missing = |reason: &str, remedy| Self::missing(reason, remedy, network.bridge(), &options);
         // Rules for the operator's network would also apply to the other containers on it.
         let Some(Bridge { interface, gateway }) = network.bridge().filter(|_| network.is_own()).cloned() else {
             let reason = format!("the node does not manage the Docker network '{}'", network.name());
@@ -55,6 +51,16 @@ impl Firewall {
         }
     }
 
+    /// A node without rules runs only if no setting relies on them.
+    fn missing(reason: &str, remedy: &str, bridge: Option<&Bridge>, options: &DockerOptions) -> Result<Self, String> {
+        let key = match (options.access.is_empty(), options.denied_networks.is_empty()) {
+            (true, true) => return Ok(Self::Missing { warning: warning(reason, remedy, bridge, options) }),
+            (false, _) => "allowed_networks",
+            (_, false) => "denied_networks",
+        };
+        Err(format!("containers.{key} needs the node's firewall rules, but {reason}; {remedy}"))
+    }
+
     pub fn warnings(&self) -> Vec<String> {
         match self {
             Self::Enforced { rules, .. } => rules.warnings(),
@@ -72,11 +78,9 @@ impl Firewall {
 }
 
 fn warning(reason: &str, remedy: &str, bridge: Option<&Bridge>, options: &DockerOptions) -> String {
-    let mut text = format!(
-        "containers are not kept from cloud metadata services and containers.denied_networks ({reason}): {remedy}"
-    );
+    let mut text = format!("containers are not kept from cloud metadata services ({reason}): {remedy}");
     let Some(Bridge { interface, gateway }) = bridge else { return text };
-    let networks = BridgeFirewall::always_denied().into_iter().chain(options.denied_networks.iter().copied());
+    let networks = BridgeFirewall::always_denied().into_iter();
     let networks = networks.map(|network: Ipv4Subnet| network.to_string()).collect::<Vec<_>>().join(",");
     text += &format!(", or run `iptables -I DOCKER-USER -i {interface} -d {networks} -j DROP`");
     // Unlike its rules, this file of ufw is readable by every user.
@@ -87,4 +91,18 @@ fn warning(reason: &str, remedy: &str, bridge: Option<&Bridge>, options: &Docker
         );
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denied_networks_are_refused_without_rules() {
+        let mut options = DockerOptions::default();
+        assert_eq!(Firewall::missing("a", "b", None, &options).unwrap().warnings().len(), 1);
+        options.denied_networks.push("203.0.113.0/24".parse().unwrap());
+        let refusal = Firewall::missing("a", "b", None, &options).unwrap_err();
+        assert!(refusal.starts_with("containers.denied_networks needs"), "{refusal}");
+    }
 }
