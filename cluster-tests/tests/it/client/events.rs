@@ -107,24 +107,29 @@ fn a_webhook_shows_its_url_and_whether_it_is_signed() {
 }
 
 #[test]
-fn misspelled_settings_get_a_suggestion_without_their_value() {
+fn misspelled_settings_are_refused_with_a_suggestion_and_without_their_value() {
     let (node, user) = start();
     let feed = "//api/v1/namespaces/whisk.system/actions/webhook/receive";
     wait::until(TIMEOUT, "the webhook feed", || node.api().get(feed).status == 200);
     let trigger = "{declared: {feed: /whisk.system/webhook/receive, inputs: {secert: hush}}}";
     user.write("manifest.yaml", format!("packages: {{default: {{triggers: {trigger}}}}}"));
+    user.ok(&words("trigger create hook --feed /whisk.system/webhook/receive"));
+    user.ok(&words("action create echo echo.js"));
+    let stored = || ["/triggers", "/feeds", "/rules", "/actions"].map(|path| node.api().get(path).expect(200));
+    let before = stored();
     for (line, meant) in [
-        ("trigger create hook --feed /whisk.system/webhook/receive -p signingSecret hush", "secret"),
+        ("trigger create other --feed /whisk.system/webhook/receive -p signingSecret hush", "secret"),
         ("trigger update hook -p rawBody true -p Secret hush", "secret"),
         ("deploy", "secret"),
-        ("action create echo echo.js -a retries hush", "retry"),
+        ("action create other echo.js -a retries hush", "retry"),
         ("rule create run hook echo -a orderd hush", "ordered"),
         ("action update echo -a provideState hush", "provide-state"),
     ] {
         let done = user.run(&words(line));
-        assert!(done.code == 0 && done.stderr.contains(&format!("did you mean `{meant}`?")), "{done:#?}");
+        assert!(done.code != 0 && done.stderr.contains(&format!("did you mean `{meant}`?")), "{done:#?}");
         assert!(!done.stdout.contains("hush") && !done.stderr.contains("hush"), "{done:#?}");
     }
+    assert_eq!(stored(), before);
     assert_eq!(user.run(&words("trigger update hook -p rawBody false -a owner ops")).stderr, "");
     for flag in ["--secret", "--build-secret"] {
         let refused = user.run(&["action", "update", "echo", flag, "PASSWORD=hush"]);

@@ -1,7 +1,8 @@
-//! Reports the inputs that a built-in feed ignores. They are no error, because OpenWhisk's providers ignore them too, and
-//! a binding may have parameters for other actions. No message shows a value, which may be a secret.
+//! Finds the inputs that a built-in feed does not declare. A misspelled one is refused, because the feed would run without
+//! the setting. The others only get a warning, because OpenWhisk's providers ignore them too, and a binding may have
+//! parameters for other actions. No message shows a value, which may be a secret.
 
-use protocol::spelling::{closest, letters, shown};
+use protocol::spelling::{closest, letters, resembles, shown};
 use serde_json::{Map, Value, json};
 
 use crate::packages;
@@ -21,21 +22,49 @@ const COMMONLY_BOUND: [(&str, &str); 7] = [
     ("s3", "encoding"),
 ];
 
+/// The inputs of a CREATE or an UPDATE that the feed does not declare.
+struct UnknownInputs<'a> {
+    package: &'static str,
+    names: Vec<&'a str>,
+    /// The inputs that the feed declares, sorted.
+    known: Vec<&'static str>,
+}
+
+impl<'a> UnknownInputs<'a> {
+    fn of(path: &str, inputs: &'a Map<String, Value>) -> Option<Self> {
+        let event = inputs.get("lifecycleEvent").and_then(Value::as_str);
+        let (Some("CREATE" | "UPDATE"), Some((package, action))) = (event, packages::find(path)) else { return None };
+        let mut known: Vec<&str> = action.parameters.iter().chain(package.parameters).map(|input| input.name).collect();
+        known.sort_unstable();
+        known.dedup();
+        let is_expected = |name: &str| {
+            known.contains(&name)
+                || LIFECYCLE.contains(&name)
+                || COMMONLY_BOUND.contains(&(package.name, name))
+                || name.starts_with("__ow_")
+        };
+        let names = inputs.keys().map(String::as_str).filter(|name| !is_expected(name)).collect();
+        Some(Self { package: package.name, names, known })
+    }
+}
+
+/// Why the feed action at `path` must not run with `inputs`: one of them is meant as an input that they lack.
+pub(crate) fn refusal(path: &str, inputs: &Map<String, Value>) -> Option<String> {
+    let UnknownInputs { package, names, known } = UnknownInputs::of(path, inputs)?;
+    names.into_iter().map(shown).find_map(|name| {
+        // A webhook has no binding with foreign parameters, and one that misses its secret admits unsigned requests.
+        let meant = match package {
+            "webhook" => intended(&name, &known),
+            _ => known.iter().copied().find(|input| resembles(&name, input)),
+        }?;
+        (!inputs.contains_key(meant)).then(|| format!("{path} has no input `{name}`; did you mean `{meant}`?"))
+    })
+}
+
 /// Adds the `inputs` that the feed action at `path` ignores to the `result` of its CREATE or UPDATE.
 pub(crate) fn report_ignored(path: &str, inputs: &Map<String, Value>, result: &mut Value) {
-    let event = inputs.get("lifecycleEvent").and_then(Value::as_str);
-    let (Some("CREATE" | "UPDATE"), Some((package, action))) = (event, packages::find(path)) else { return };
-    let mut known: Vec<&str> = action.parameters.iter().chain(package.parameters).map(|input| input.name).collect();
-    known.sort_unstable();
-    known.dedup();
-    let is_expected = |name: &str| {
-        known.contains(&name)
-            || LIFECYCLE.contains(&name)
-            || COMMONLY_BOUND.contains(&(package.name, name))
-            || name.starts_with("__ow_")
-    };
-    for name in inputs.keys().filter(|name| !is_expected(name)).take(MAX_REPORTED) {
-        let name = shown(name);
+    let Some(UnknownInputs { names, known, .. }) = UnknownInputs::of(path, inputs) else { return };
+    for name in names.into_iter().take(MAX_REPORTED).map(shown) {
         let ignored = format!("{path} ignores the input `{name}`");
         match (error_text(result), intended(&name, &known)) {
             // The record of a failure keeps only the error, whose cause may be this misspelling.
@@ -84,17 +113,42 @@ mod tests {
     #[test]
     fn an_ignored_input_gets_advice_without_its_value() {
         for (path, name, advice) in [
-            ("alarms/alarm", "timeZone", "did you mean `timezone`?"),
             ("alarms/alarm", "payload", "did you mean `trigger_payload`?"),
             ("alarms/once", "timezone", "its inputs are date, deleteAfterFire, includeTime, trigger_payload"),
-            ("webhook/receive", "signingSecret", "did you mean `secret`?"),
-            ("webhook/receive", "secret=hush", "did you mean `secret`?"),
             ("mqtt/feed", "username", "did you mean `user`?"),
-            ("postgres/changes", "pasword", "did you mean `password`?"),
         ] {
             let result = reported(path, json!({ name: "hush" }), json!({ "warnings": ["earlier"] }));
             let text = result["warnings"][1].as_str().expect(name);
             assert!(text.ends_with(advice) && !text.contains("hush"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_misspelled_input_is_refused_unless_the_right_one_is_there_too() {
+        for (path, name, meant) in [
+            ("alarms/alarm", "timeZone", "timezone"),
+            ("webhook/receive", "signingSecret", "secret"),
+            ("webhook/receive", "secret=hush", "secret"),
+            ("postgres/changes", "table", "tables"),
+            ("postgres/changes", "sslmode", "sslMode"),
+        ] {
+            let mut inputs = json!({ "lifecycleEvent": "CREATE", name: "hush" });
+            let text = refusal(path, inputs.as_object().unwrap()).expect(name);
+            assert!(text.ends_with(&format!("did you mean `{meant}`?")) && !text.contains("hush"), "{text}");
+            inputs[meant] = json!("hush");
+            assert_eq!(refusal(path, inputs.as_object().unwrap()), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_other_parameters_of_a_binding_and_a_deletion_are_not_refused() {
+        for (path, event, name) in [
+            ("messaging/messageHubFeed", "CREATE", "api_key"),
+            ("messaging/kafkaFeed", "CREATE", "value"),
+            ("cloudant/changes", "CREATE", "iam_apikey_name"),
+            ("webhook/receive", "DELETE", "secert"),
+        ] {
+            assert_eq!(refusal(path, json!({ "lifecycleEvent": event, name: "a" }).as_object().unwrap()), None);
         }
     }
 

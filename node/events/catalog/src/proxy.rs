@@ -112,6 +112,9 @@ impl Proxy {
             Ok(parameters) => parameters,
             Err(failure) => return Response::Result(json!({ "error": failure.0 }).to_string()),
         };
+        if let Some(cause) = feed_inputs::refusal(path, &parameters) {
+            return Response::Result(json!({ "error": cause }).to_string());
+        }
         let feeds = self.feeds.wait_for(Option::is_some).await.ok().and_then(|feeds| feeds.clone());
         let (Some(feeds), Ok(namespace)) = (feeds, EntityName::new(&body.namespace)) else {
             return Response::Unavailable;
