@@ -31,7 +31,7 @@ fn a_lower_role_sees_no_values_and_gains_no_higher_key() {
     let web = |api: &Api| api.get("//api/v1/web/tester/default/spy.json").expect(200);
     let alone = web(&owner);
     assert_eq!(alone["key"], node.key(), "as in OpenWhisk, until the namespace is shared");
-    assert!(alone["args"]["__ow_headers"]["authorization"].is_string());
+    assert!(alone["args"]["__ow_headers"]["authorization"].is_null());
 
     let create = |role: &str| whisp.ok(&["key", "create", role, "--role", role]).trim().to_owned();
     let keys = ["viewer", "invoker", "deployer"].map(create);
@@ -69,15 +69,15 @@ fn a_lower_role_sees_no_values_and_gains_no_higher_key() {
 
     // Values are hidden wherever they appear.
     let parameters = pairs(&json!({ "password": PASSWORD }));
-    let annotations = pairs(&json!({ "require-whisk-auth": PASSWORD }));
-    let mut entity = json!({ "parameters": parameters, "annotations": annotations });
+    let mut entity = json!({ "parameters": parameters });
     deployer.put("/packages/p", &entity).expect(200);
+    entity["annotations"] = pairs(&json!({ "require-whisk-auth": PASSWORD }));
     deployer.put("/triggers/t", &entity).expect(200);
     entity["exec"] = json!({ "kind": "nodejs:default", "code": SPY });
     deployer.put("/actions/p/a", &entity).expect(200);
     let id = invoker.invoke_to_record("p/a", &json!({}))["activationId"].take();
     let record = format!("/activations/{}", id.as_str().unwrap());
-    let entities = ["/actions", "/actions/p/", "/actions/p/a", "/packages", "/packages/p", "/triggers", "/triggers/t"];
+    let entities = ["/actions", "/actions/p/", "/actions/p/a", "/packages/p", "/triggers", "/triggers/t"];
     for (readers, paths) in
         [(&[&viewer, &invoker][..], &entities[..]), (&[&viewer], &[&record, "/activations?docs=true"])]
     {

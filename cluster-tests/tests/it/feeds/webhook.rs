@@ -117,10 +117,9 @@ fn json_and_forms_reach_the_action() {
     };
     api.put_action("mail", "nodejs:default", "function main(args) { return args }", options);
     api.put_rule("mail-rule", "order", "mail");
-    for (body, runs) in [(r#"{"to": "stranger"}"#, false), ("{}", true)] {
-        let fire = api.record(&post(&url, &[JSON], body).activation_id(), TIMEOUT);
-        assert_eq!(rule_activations(&fire).contains_key("mail"), runs, "{fire}");
-    }
+    post(&url, &[JSON], r#"{"to": "stranger"}"#).expect(400);
+    let fire = api.record(&post(&url, &[JSON], "{}").activation_id(), TIMEOUT);
+    assert!(rule_activations(&fire).contains_key("mail"), "{fire}");
 
     node.command(&["limits", "set", "tester", "--firesPerMinute", "0"]);
     let throttled = post(&url, &[JSON], "{}");

@@ -79,22 +79,26 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_webhook_is_reported_whether_the_rule_or_its_sequence_refuses_and_without_records() {
+    fn a_webhook_is_reported_without_records_unless_its_sender_is_told() {
         let node = start("");
         let api = node.api();
         let feed = TestFeed::new(&node, "order", "webhook/receive");
         let url = feed.succeeds("CREATE", &json!({}))["url"].as_str().unwrap().to_owned();
-        let send = |body| crate::feeds::webhook::post_json(&url, body).expect(202);
+        let send = |body| crate::feeds::webhook::post_json(&url, body);
         put_final(&api, "greet");
         api.put_sequence("steps", &["greet"]);
         api.put_rule("direct", "order", "greet");
         api.put_rule("nested", "order", "steps");
         node.command(&["limits", "set", "tester", "--storeActivations", "false"]);
 
-        send(r#"{"name": "other"}"#);
-        wait_for_incidents(&api, &["rule direct 1", "work steps 1"]);
-        wait::until(TIMEOUT, "both errors", || ["name=order", "name=steps"].map(|it| errors(&api, it)) == [1, 1]);
-        send("{}");
+        send(r#"{"name": "other"}"#).expect(400);
+        assert_eq!(api.get("/incidents").expect(200), json!([]));
+        api.delete("/actions/steps").expect(200);
+        send("{}").expect(202);
+        wait_for_incidents(&api, &["rule nested 1"]);
+        wait::until(TIMEOUT, "the error", || errors(&api, "name=order") == 1);
+        api.put_sequence("steps", &["greet"]);
+        send("{}").expect(202);
         wait_for_incidents(&api, &[]);
         assert!(api.all_activations().iter().all(|record| record["name"] != "order"));
     }

@@ -161,7 +161,7 @@ fn only_what_differs_is_written() {
     api.put("/actions/shop/order?overwrite=true", &by_hand).expect(200);
     edit(&user, ", note: first", "");
     edit(&user, ", web: raw", "");
-    let sequence = "update sequence shop/inner (annotation final, annotation raw-http, annotation web-export)";
+    let sequence = "update sequence shop/inner (annotation final, annotation protect-parameters, annotation raw-http, annotation web-export)";
     redeploy(&user, &["update action shop/order (annotation note)", sequence]);
     let annotations = object(&api.get("/actions/shop/order").expect(200)["annotations"]);
     assert_eq!((&annotations["owner"], annotations.get("note")), (&json!("ops"), None));
@@ -285,7 +285,7 @@ fn a_feed_is_updated_only_when_its_inputs_change() {
     assert_eq!((changes(&user, &["deploy"]).len(), cron(&api)), (0, json!("0 0 1 jan *")));
 
     edit(&user, "feed: /whisk.system/webhook/receive, ", "");
-    assert_eq!(changes(&user, &["deploy"]), ["update trigger hook (annotation feed)"]);
+    assert_eq!(changes(&user, &["deploy"]), ["update trigger hook (annotation feed, annotation protect-parameters)"]);
     assert_eq!(api.get("/feeds").expect(200).as_array().unwrap().len(), 1);
 }
 

@@ -22,7 +22,7 @@ fn action(code: &str) -> Value {
 }
 
 fn create_feed(api: &Api, trigger: &str, feed: &str, mut inputs: Value) {
-    let annotations = pairs(json!({ "feed": format!("/whisk.system/{feed}") }));
+    let annotations = pairs(json!({ "feed": format!("/whisk.system/{feed}"), "protect-parameters": false }));
     api.put(
         &format!("/triggers/{trigger}"),
         &json!({ "annotations": annotations, "parameters": pairs(json!({ "own": 1 })) }),
@@ -88,7 +88,7 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     );
     put(
         "/actions/image",
-        json!({ "exec": { "kind": "blackbox", "image": "example/image" }, "annotations": pairs(json!({ "web-export": true, "web-strict": false, "provide-api-key": true })) }),
+        json!({ "exec": { "kind": "blackbox", "image": "example/image" }, "annotations": pairs(json!({ "web-export": true, "web-strict": false, "protect-parameters": false, "provide-api-key": true })) }),
     );
     let sequence = |components: &[&str]| json!({ "exec": { "kind": "sequence", "components": components } });
     put(
@@ -186,7 +186,7 @@ fn an_export_keeps_own_parameters_and_does_not_open_an_action() {
         put(&format!("/actions/p/{name}"), json!({ "exec": action("x")["exec"], "parameters": safe }));
     }
     put("/actions/p/stable?overwrite=true&canary=10", json!({ "exec": action("y")["exec"], "parameters": [] }));
-    let annotations = pairs(json!({ "web-export": true, "require-whisk-auth": "" }));
+    let annotations = pairs(json!({ "web-export": true, "require-whisk-auth": null }));
     put("/actions/web", json!({ "exec": action("x")["exec"], "annotations": annotations }));
 
     let report = user.json(&["export", "out"]);

@@ -273,16 +273,21 @@ fn protection_that_is_not_enforced_gets_a_warning() {
 }
 
 #[test]
-fn inputs_that_the_callers_of_a_web_sequence_can_replace_get_a_warning() {
-    let warnings = |annotations: &str| {
-        let actions = format!("{{a: {{docker: i, inputs: {{to: me}}, annotations: {{{annotations}}}}}}}");
-        let sequences = "{inner: {actions: a}, outer: {actions: inner, web: true}}";
-        let manifest = format!("packages:\n p:\n  actions: {actions}\n  sequences: {sequences}");
-        lines(&Case::default().project(&manifest).warnings).join("\n")
+fn web_sequences_and_webhooks_protect_parameters_unless_the_manifest_decides() {
+    let manifest = "packages:
+ p:
+  actions: {a: {docker: i, inputs: {to: me}}}
+  sequences: {inner: {actions: a}, outer: {actions: inner, web: true},
+    open: {actions: a, web: true, annotations: {protect-parameters: false}}}
+  triggers: {hook: {feed: /whisk.system/webhook/receive}, plain: {}}";
+    let project = Case::default().project(manifest);
+    let protects = |name: &str| {
+        let entity = project.entities.iter().find(|entity| entity.name == name).unwrap();
+        entity.annotations.get("protect-parameters").map(|value| *value == true)
     };
-    assert!(warnings("").contains("`p/outer` can replace the input `to` of `p/a`"));
-    assert!(warnings("finall: true").contains("did you mean `final`?"));
-    assert_eq!([warnings("final: true"), warnings("final: false")], ["", ""]);
+    let expected = [None, None, Some(true), Some(false), Some(true), None];
+    assert_eq!(["p/a", "p/inner", "p/outer", "p/open", "hook", "plain"].map(protects), expected);
+    assert_eq!(lines(&project.warnings), [""; 0]);
 }
 
 #[test]
