@@ -321,14 +321,12 @@ fn init_parameters_are_environment_and_nothing_else() {
     ]);
     let options = ActionOptions { parameters: Some(parameters), ..ActionOptions::default() };
     let seen = |arguments: Value| api.invoke_to_record("mode", &arguments)["response"]["result"].clone();
-    api.put_action("mode", "nodejs:default", code, options.clone());
+    api.put_action("mode", "nodejs:default", code, options);
     let expected =
         |mode: &str, args: Value| json!({ "atInit": mode, "now": mode, "deep": "{\"a\":[1]}", "args": args });
     assert_eq!(seen(json!({ "x": 2 })), expected("stored", json!({ "plain": 1, "x": 2 })));
-    // A container that is there already was initialized without it.
-    assert_eq!(seen(json!({ "MODE": "given" })), expected("stored", json!({ "plain": 1 })));
-    api.put_action("mode", "nodejs:default", code, options);
     assert_eq!(seen(json!({ "MODE": "given" })), expected("given", json!({ "plain": 1 })));
+    assert_eq!(seen(json!({})), expected("stored", json!({ "plain": 1 })));
 }
 
 #[test]

@@ -117,14 +117,20 @@ fn preflights_are_answered_without_the_action() {
 }
 
 #[test]
-fn custom_options_reach_the_action_without_authentication_or_default_headers() {
+fn custom_options_without_credentials_carry_only_headers() {
     let site = Site::new("web-options");
-    let result = json!({"headers": {"Access-Control-Allow-Origin": "mine"}, "body": "hi"});
+    let result = json!({"headers": {"Access-Control-Allow-Origin": "mine", "Set-Cookie": "a=1"}, "body": "hi"});
     site.export_with("a", json!({"web-custom-options": true, "require-whisk-auth": true}), result);
     let options = site.send("OPTIONS", "default/a", &[], None);
     assert_eq!(options.header("access-control-allow-origin").as_deref(), Some("mine"));
-    assert_eq!((options.header("access-control-allow-methods"), options.body.as_str()), (None, "hi"));
-    assert_eq!(site.send("OPTIONS", "default/a.json", &[], None).ok()["__ow_method"], "options");
+    assert_eq!((options.header("access-control-allow-methods"), options.header("set-cookie")), (None, None));
+    assert_eq!((options.status, options.body.as_str()), (200, ""));
+    let with_input = site.send("OPTIONS", "default/a.json?query=1", &[JSON_TYPE], Some(br#"{"member": 1}"#));
+    let record = site.owner.record(&activation_id(&with_input).unwrap());
+    let arguments = &record["response"]["result"];
+    assert_eq!((with_input.body.as_str(), &arguments["__ow_method"]), ("", &json!("options")));
+    assert_eq!((arguments.get("query"), arguments.get("member")), (None, None));
+    assert_eq!(site.owner.send("OPTIONS", &site.url("default/a.json?query=1"), &[], None).ok()["query"], "1");
     refused_without_cors(&site.get("default/a"), 401, UNAUTHENTICATED);
     assert!(!has_cors(&site.owner.get(&site.url("default/a.json"))));
 }

@@ -108,14 +108,12 @@ fn a_copy_inherits_the_access_and_deployments_print_it() {
     prints("deploy", "Access to open: public");
     assert_eq!(user.json(&["deploy"])["access"], json!({ "open": "public", "copy": "private" }));
 
-    println!("any client's copy inherits it, also of an earlier version or in another namespace");
+    println!("any client's copy inherits it, also of an earlier version, and another namespace can make none");
+    let original = api.get("/actions/shared/wiki?version=0.0.1").expect(200);
+    api.put("/actions/third", &json!({ "exec": original["exec"], "annotations": original["annotations"] })).expect(200);
+    assert_eq!(access(&api, "third"), "private");
     let stranger = Api::new(node.address(), &node.create_user("stranger"));
-    for (api, query) in [(&api, "?version=0.0.1"), (&stranger, "")] {
-        let original = api.get(&format!("//api/v1/namespaces/tester/actions/shared/wiki{query}")).expect(200);
-        let copy = json!({ "exec": original["exec"], "annotations": original["annotations"] });
-        api.put("/actions/third", &copy).expect(200);
-        assert_eq!(access(api, "third"), "private");
-    }
+    stranger.get("//api/v1/namespaces/tester/actions/shared/wiki").expect(403);
     assert!(user.run(&words("action update open -a whisp-access closed")).stderr.contains("public, team or private"));
 }
 
@@ -138,7 +136,9 @@ fn a_site_publishes_nothing_that_its_deployment_uses() {
     let finished = user.run(&words("deploy -m shop/shop.yaml -d shop/production.yaml -P shop/values.json"));
     let status = |(name, _): (&str, &str)| client(&node, "shop", "").get(&format!("//{name}")).status;
     assert_eq!((private.map(status), public.map(status)), ([404; 6], [200; 3]), "{finished:#?}");
-    assert!(finished.stderr.contains("the site lacks price.js, production.props, "), "{finished:#?}");
+    for named in ["the site lacks price.js, production.yaml, ", "the site lacks production.props;"] {
+        assert!(finished.stderr.contains(named), "{finished:#?}");
+    }
 
     user.write("shop/settings", "color=red");
     let files =
