@@ -169,7 +169,7 @@ mod slow {
         until(TIMEOUT, "the node is full", || node.busy("endless") == 1);
         user.write("b.js", needing("DB", "one"));
         expect(&user, "deploy", 0, "p/b is not checked. The node has no room");
-        expect(&user, "action create late b.js --check", 144, "cannot be checked, so nothing was stored");
+        expect(&user, "action create late b.js --check", 1, "cannot be checked, so nothing was stored");
         assert_eq!(api.get("/actions/late").status, 404);
     }
 
