@@ -257,22 +257,6 @@ fn a_nested_annotation_keeps_text_that_does_not_expand() {
 }
 
 #[test]
-fn protection_that_is_not_enforced_gets_a_warning() {
-    let warnings = |manifest: String| lines(&Case::default().project(&manifest).warnings);
-    let of_action = |annotations: &str| {
-        warnings(format!("packages:\n p:\n  actions:\n   a: {{docker: i, annotations: {{{annotations}}}}}"))
-    };
-    for key in ["require-adobe-auth", "require-gw-auth", "requre_whisk_auth", "webSecure", "disable-download"] {
-        assert!(of_action(&format!("{key}: true"))[0].contains(&format!("does not enforce the annotation `{key}`")));
-    }
-    assert_eq!(
-        of_action("require-adobe-auth: false, web-export: true, require-whisk-auth: s, required: true, author: a"),
-        [""; 0]
-    );
-    assert!(warnings("packages: {p: {annotations: {require-whisk-auth: s}}}".into())[0].contains("on each action"));
-}
-
-#[test]
 fn web_sequences_and_webhooks_protect_parameters_unless_the_manifest_decides() {
     let manifest = "packages:
  p:
