@@ -392,6 +392,8 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
     let create = "//api/v1/web/whisk.system/apimgmt/createApi";
     let mut swagger = owner.post(create, &api("/shop")).expect(200)["apidoc"].take();
     swagger["securityDefinitions"] = json!({ "key": { "type": "apiKey" } });
+    // The table also calls the action at its own URL.
+    swagger["x-whisp-own-url"] = json!("open");
     owner.post(create, &json!({ "apidoc": { "namespace": "_", "swagger": swagger } })).expect(200);
     let key = owner.post("/apikeys?api=/shop", &json!({})).expect(200)["id"].as_str().unwrap().to_owned();
     let fixed = [
