@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use cluster_tests::{
+    apps,
+    archive::Zip,
     client::{ActionOptions, Api},
     node::{Options, TestNode, program},
 };
@@ -74,4 +76,25 @@ fn another_namespace_neither_reads_nor_redirects_variables_and_tokens() {
     ["name", "namespace"].iter().for_each(|member| drop(copy.as_object_mut().unwrap().remove(*member)));
     assert!(other.put("/actions/copy", &copy).expect(200).to_string().contains("(hidden)"));
     other.with_header("X-Require-Whisk-Auth", "(hidden)").get("//api/v1/web/other/default/copy.json").expect(401);
+}
+
+#[test]
+fn another_namespace_reads_the_code_of_an_app_only_while_it_is_public() {
+    let node = TestNode::start(program(), Options::default());
+    let (owner, other) = (node.api(), Api::new(node.address(), &node.create_user("other")));
+    owner.put("/packages/tools", &json!({ "publish": true })).expect(200);
+    let files = Zip::default().file("app.js", 0o644, "// internal");
+    let app = apps::definition("nodejs:default", files, json!({ "form": "server", "command": "node app.js" }));
+    owner.put("/actions/tools/wiki", &app).expect(200);
+    bind(&other, &[]);
+    let code = owner.get("/actions/tools/wiki").expect(200)["exec"]["code"].as_str().unwrap().to_owned();
+    for (access, status) in [("public", 200), ("private", 403), ("team", 403)] {
+        owner.put("/ingress/tools/wiki", &json!({ "access": access })).expect(200);
+        assert!(owner.get("/actions/tools/wiki").text.contains(&code), "{access}");
+        for path in ["//api/v1/namespaces/tester/actions/tools/wiki", "/actions/mine/wiki"] {
+            let reply = other.get(path);
+            assert_eq!((reply.status, reply.text.contains(&code)), (status, status == 200), "{access} {path}");
+            assert!(!other.get(&format!("{path}?code=false")).expect(200).to_string().contains(&code));
+        }
+    }
 }

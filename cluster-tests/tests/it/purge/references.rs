@@ -98,6 +98,11 @@ fn stored_names_reach_an_heir_but_no_user_after_a_purge() {
 }
 
 mod slow {
+    use std::{fs, os::unix::fs::PermissionsExt};
+
+    use cluster_tests::{gate, maps, node::Options};
+    use protocol::messages;
+
     use super::*;
     use crate::upgrade::fixture::Fixture;
 
@@ -130,6 +135,47 @@ mod slow {
     }
 
     #[test]
+    fn a_map_is_not_rerun_with_the_next_users_action() {
+        let (node, carol) = node_with_references();
+        let code = "function main() { return { error: 'no' }; }";
+        carol.put_action("lib/step", "nodejs:default", code, ActionOptions::default());
+        let api = node.api();
+        let id = maps::start(&api, &json!({ "action": STEP, "inputs": [{}] }));
+        maps::wait_for_end(&api, &id);
+        let rerun = || api.post(&format!("/maps/{id}/rerun"), &json!({}));
+        rerun().expect(202);
+        maps::wait_for_end(&api, &id);
+
+        give_to_a_stranger(&node);
+        let refusal = rerun();
+        assert!(refusal.status == 403 && refusal.text.contains(PURGED), "{}", refusal.text);
+    }
+
+    #[test]
+    fn a_queued_call_does_not_reach_the_next_user() {
+        /// More than a node resolves ahead of a free container.
+        const QUEUED: usize = 20;
+        let node = TestNode::start(program(), Options { memory: "256MB", ..containers::options("") });
+        publish(&node, &node.create_user("carol"), "first");
+        let api = node.api();
+        // This activation takes all of the node's memory.
+        let hold = format!("{}const main = () => gate().then(() => ({{}}))", gate::NODEJS);
+        api.put_action("hold", "nodejs:default", &hold, ActionOptions::default());
+        api.fire("hold", &json!({}));
+        gate::wait_for(&node, 1);
+        let call = || api.post("//api/v1/namespaces/carol/actions/lib/step", &json!({})).activation_id();
+        let queued = [(); QUEUED].map(|()| call());
+        give_to_a_stranger(&node);
+        gate::open(&node);
+
+        let result = |id: String| api.record(&id, TIMEOUT)["response"]["result"].take();
+        let (results, removed) = (queued.map(result), json!({ "error": messages::ACTION_REMOVED }));
+        assert!(results.contains(&removed), "{results:?}");
+        assert!(results.iter().all(|result| *result == removed || result["by"] == "first"), "{results:?}");
+        assert_eq!(result(call())["by"], "stranger");
+    }
+
+    #[test]
     fn a_name_without_leftovers_needs_no_purge_and_ends_references_too() {
         let node = TestNode::start(program(), containers::options(""));
         let api = node.api();
@@ -148,14 +194,19 @@ mod slow {
     }
 
     #[test]
-    fn a_name_that_sign_in_rules_still_have_is_refused() {
-        let config = "[[sso.providers]]\nname = 'ci'\nissuer = 'https://127.0.0.1:1'\naudience = 'whisp'\n\
-                      rules = [{ claims = { sub = 'old-team' }, namespace = 'carol', role = 'deployer' }]";
-        let node = TestNode::start(program(), containers::options(config));
-        node.create_user("carol");
-        node.command(&["user", "delete", "carol"]);
-        let (code, _, error) = run(&node, &["user", "create", "carol"]);
-        assert!(code == 1 && error.contains("sso.providers"), "{error}");
-        node.command(&["user", "create", "carol", "--inherit"]);
+    fn a_name_that_a_setting_still_has_is_refused() {
+        let provider = "[[sso.providers]]\nname = 'ci'\nissuer = 'https://127.0.0.1:1'\naudience = 'whisp'\n\
+                        rules = [{ claims = { sub = 'old-team' }, namespace = 'carol', role = 'deployer' }]";
+        let folder = tempfile::tempdir().unwrap();
+        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let folders = format!("host_folders.models = {{ path = {:?}, namespaces = ['carol'] }}", folder.path());
+        for (setting, config) in [("sso.providers", provider), ("host_folders", &folders)] {
+            let node = TestNode::start(program(), containers::options(config));
+            node.create_user("carol");
+            node.command(&["user", "delete", "carol"]);
+            let (code, _, error) = run(&node, &["user", "create", "carol"]);
+            assert!(code == 1 && error.contains(setting), "{error}");
+            node.command(&["user", "create", "carol", "--inherit"]);
+        }
     }
 }
