@@ -45,6 +45,7 @@ require('./harness').run(async (tools) => {
   assert.equal(await call('/items'), 200);
   const { apis } = await api('GET', '/api/v1/web/whisk.system/apimgmt/getApi.http');
   assert.equal(apis[0].value.apidoc['x-whisp-credentials'], 'listed-origins');
+  assert.equal(apis[0].value.apidoc['x-whisp-protect-parameters'], true);
 
   await press('Add operation');
   await fill({ Path: '/items', 'Web action': 'items' });

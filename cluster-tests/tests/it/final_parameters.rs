@@ -1,5 +1,7 @@
 //! Input from outside sets no variable, and no final or protected parameter.
 
+mod routes;
+
 use cluster_tests::{
     client::{annotation, rule_activations},
     client_command::ClientCommand,
@@ -112,13 +114,8 @@ fn whisp_protects_the_parameters_behind_what_it_opens() {
     let (api, cheap) = (node.api(), json!({ "cents": 1 }));
     let url = |action: &str| format!("//api/v1/web/tester/default/{action}.json");
     user.ok(&["action", "create", "by-flags", "--sequence", "echo,shop", "--web", "true"]);
-    let exec = json!({ "kind": "sequence", "components": ["/_/shop"] });
-    let annotations = json!([{ "key": "web-export", "value": true }]);
-    api.put("/actions/by-rest", &json!({ "exec": exec, "annotations": annotations })).expect(200);
-    assert_eq!(api.post(&url("by-rest"), &cheap).expect(200)["cents"], 1, "as in OpenWhisk");
-    user.ok(&["api", "create", "/rest", "/buy", "post", "by-rest"]);
-    let routes = ["//api/tester/shop/checkout", "//api/tester/rest/buy"].map(str::to_owned);
-    for url in ["checkout", "by-flags", "exported"].map(url).into_iter().chain(routes) {
+    let route = "//api/tester/shop/checkout".to_owned();
+    for url in ["checkout", "by-flags", "exported"].map(url).into_iter().chain([route]) {
         assert_eq!(api.post(&url, &json!({ "note": "a" })).expect(200)["cents"], 275, "{url}");
         assert_eq!(api.post(&url, &cheap).expect(400)["error"], REFUSAL, "{url}");
     }

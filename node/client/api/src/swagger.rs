@@ -18,23 +18,33 @@ pub const OWN_URL_VALUES: [&str; 2] = ["closed", "open"];
 /// The member that says from which origins browsers may send cookies. Hosts allow all of them without it.
 const CREDENTIALS: &str = "x-whisp-credentials";
 const LISTED_ORIGINS: &str = "listed-origins";
+/// The member that keeps visitors from overriding the parameters of an operation's action. Hosts let them without it.
+const PROTECT_PARAMETERS: &str = "x-whisp-protect-parameters";
 
-/// Makes the request for an operation deny credentials to other origins, if it creates the API.
-pub fn restrict_new_api(apidoc: &mut Value) {
+/// Makes the request for an operation protect its action's parameters, and deny credentials to other origins if it creates
+/// the API. The host keeps what an existing API has decided.
+pub fn restrict_operation(apidoc: &mut Value) {
     if !platform::is_wsk() {
         apidoc[CREDENTIALS] = LISTED_ORIGINS.into();
+        apidoc[PROTECT_PARAMETERS] = true.into();
     }
 }
 
-/// Denies credentials to other origins, if `document` admits all origins and does not say whether with credentials.
+/// Protects parameters, and denies credentials to other origins if all are admitted, unless `document` decides otherwise.
 pub fn restrict_document(document: &mut Value) {
+    if platform::is_wsk() {
+        return;
+    }
+    if document[PROTECT_PARAMETERS].is_null() {
+        document[PROTECT_PARAMETERS] = true.into();
+    }
     let admits_all = |cors: &Value| cors["enabled"] == true && cors["origins"].is_null();
     let is_undecided = document[CREDENTIALS].is_null()
         && ["x-ibm-configuration", "x-gateway-configuration"]
             .into_iter()
             .any(|name| admits_all(&document[name]["cors"]));
     if is_undecided {
-        restrict_new_api(document);
+        document[CREDENTIALS] = LISTED_ORIGINS.into();
     }
 }
 

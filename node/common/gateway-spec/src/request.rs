@@ -84,6 +84,7 @@ fn endpoint(apidoc: &Value, response_type: &str, namespace: &EntityName, origin:
         origin: origin.to_owned(),
         own_url: OwnUrl::parse(&apidoc[OWN_URL])?,
         credentials: apidoc[CREDENTIALS].clone(),
+        protects_parameters: swagger::protects_parameters(apidoc)?,
     };
     let title = (!is_missing(&apidoc["apiName"])).then(|| text(apidoc, "apiName")).transpose()?.map(str::to_owned);
     Ok(Form::Endpoint { api: text(apidoc, "gatewayBasePath")?.to_owned(), title, endpoint: Box::new(endpoint) })

@@ -55,6 +55,9 @@ pub const ANY: &str = "ANY";
 pub const ANY_KEY: &str = "x-whisp-any-method";
 /// What an imported document may write instead.
 pub(crate) const ANY_ALIASES: [&str; 2] = ["x-amazon-apigateway-any-method", "any"];
+/// Whether an operation keeps visitors from overriding the parameters of a target that has not decided that itself. It is
+/// a member of an operation, or of the document for the operations that lack it.
+pub const PROTECT_PARAMETERS: &str = "x-whisp-protect-parameters";
 /// The names of the gateway's section of a document. OpenWhisk writes the second.
 const CONFIGURATION: [&str; 2] = ["x-gateway-configuration", "x-ibm-configuration"];
 
@@ -87,6 +90,8 @@ pub struct Operation {
     /// `None` if the document names no action, which OpenWhisk allows.
     pub backend: Option<Backend>,
     pub policy: Arc<OperationPolicy>,
+    /// See [`PROTECT_PARAMETERS`].
+    pub protects_parameters: bool,
     own_url: OwnUrl,
 }
 
@@ -101,6 +106,7 @@ impl Definition {
         let configuration = configuration(swagger)?;
         let assembly = Assembly::parse(&configuration["assembly"], namespace)?;
         let own_url = OwnUrl::parse(&swagger[OWN_URL])?.unwrap_or(OwnUrl::Closed);
+        let protects_parameters = protects_parameters(swagger)?.unwrap_or(false);
         let mut definition = Self {
             title: title(&swagger["info"], &base_path)?,
             base_path: base_path.into(),
@@ -135,7 +141,8 @@ impl Definition {
                 }
                 let (name, policy) = (format!("{method} {path}").into(), definition.policy.operation(path, verb));
                 let own_url = OwnUrl::parse(&operation[OWN_URL])?.unwrap_or(own_url);
-                definition.add(&template, Operation { name, method, backend, policy, own_url })?;
+                let protects_parameters = self::protects_parameters(operation)?.unwrap_or(protects_parameters);
+                definition.add(&template, Operation { name, method, backend, policy, protects_parameters, own_url })?;
             }
         }
         let is_protected = |index: &usize| definition.operations[*index].policy.requires_credentials();
@@ -299,5 +306,14 @@ fn list<'a>(value: &'a Value, what: &str) -> Result<&'a [Value], String> {
         Value::Null => Ok(&[]),
         Value::Array(elements) => Ok(elements),
         _ => Err(format!("{what} must be an array.")),
+    }
+}
+
+/// The member [`PROTECT_PARAMETERS`] of `holder`, if it has one.
+pub(crate) fn protects_parameters(holder: &Value) -> Result<Option<bool>, String> {
+    match holder[PROTECT_PARAMETERS] {
+        Value::Null => Ok(None),
+        Value::Bool(protects) => Ok(Some(protects)),
+        _ => Err(format!("{PROTECT_PARAMETERS} must be true or false.")),
     }
 }

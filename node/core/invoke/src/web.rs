@@ -86,6 +86,9 @@ pub struct WebRequest {
 pub trait Responder: Debug + Send + Sync {
     fn request(&self) -> &WebRequest;
 
+    /// Whether the request may name no parameter of any step, because its action or its route says so.
+    fn protects_parameters(&self) -> bool;
+
     fn respond(&self, record: &Activation) -> HttpOutcome;
 
     /// `head` is the result without the body, which is streamed.

@@ -1,10 +1,10 @@
 //! Decides how routes and Swagger documents must be written, and whether the gateway would accept them.
 
 use serde_json::{Value, json};
-use whisp_api_spec::swagger::CREDENTIALS;
+use whisp_api_spec::swagger::{CREDENTIALS, PROTECT_PARAMETERS};
 use whisp_client::{
     Error,
-    swagger::{OWN_URL, foreign_targets, path_parameters, restrict_document, restrict_new_api},
+    swagger::{OWN_URL, foreign_targets, path_parameters, restrict_document, restrict_operation},
 };
 
 use super::{
@@ -55,7 +55,7 @@ impl Planner<'_> {
         if let Some(state) = route.own_url {
             apidoc[OWN_URL] = state.into();
         }
-        restrict_new_api(&mut apidoc);
+        restrict_operation(&mut apidoc);
         let parameters = path_parameters(&route.path);
         if !parameters.is_empty() {
             apidoc["pathParameters"] = parameters.into();
@@ -84,9 +84,16 @@ impl Planner<'_> {
             let is_same = has_same_operations
                 && Marker::read(stored.get(SWAGGER_MARKER)) == marker
                 && stored[OWN_URL] == document[OWN_URL]
-                && [CREDENTIALS, "paths", "security", "x-ibm-configuration", "x-gateway-configuration"]
-                    .into_iter()
-                    .all(|member| contains(&stored[member], &document[member]));
+                && [
+                    CREDENTIALS,
+                    PROTECT_PARAMETERS,
+                    "paths",
+                    "security",
+                    "x-ibm-configuration",
+                    "x-gateway-configuration",
+                ]
+                .into_iter()
+                .all(|member| contains(&stored[member], &document[member]));
             Vec::from_iter((!is_same).then(|| "document".to_owned()))
         });
         let apidoc = json!({ "namespace": host.namespace, "swagger": document.to_string() });

@@ -8,7 +8,7 @@ use protocol::FullyQualifiedName;
 use serde_json::{Map, Value, json};
 
 use super::{
-    ANY, ANY_KEY, CONFIGURATION, CREDENTIALS, Definition, OWN_URL, Operation, OwnUrl, ResponseType,
+    ANY, ANY_KEY, CONFIGURATION, CREDENTIALS, Definition, OWN_URL, Operation, OwnUrl, PROTECT_PARAMETERS, ResponseType,
     assembly::{HEADER_PREFIX, SWITCH},
     import::add_slashes,
     is_operation, operation_method,
@@ -31,6 +31,8 @@ pub struct Endpoint {
     pub own_url: Option<OwnUrl>,
     /// The value of [`CREDENTIALS`] if the API is new, or null.
     pub credentials: Value,
+    /// The value of [`PROTECT_PARAMETERS`], unless the operation or its document has one.
+    pub protects_parameters: Option<bool>,
 }
 
 /// The document of a new API, to which `first` is yet to be added.
@@ -44,6 +46,9 @@ pub fn new_document(base_path: &str, title: &str, first: &Endpoint) -> Value {
     });
     if !first.credentials.is_null() {
         swagger[CREDENTIALS] = first.credentials.clone();
+    }
+    if let Some(protects) = first.protects_parameters {
+        swagger[PROTECT_PARAMETERS] = protects.into();
     }
     swagger
 }
@@ -63,6 +68,10 @@ pub fn add(swagger: &mut Value, endpoint: &Endpoint) {
     operation["x-openwhisk"] = x_openwhisk(action, &url);
     if !endpoint.parameters.is_null() {
         operation["parameters"] = endpoint.parameters.clone();
+    }
+    let is_undecided = swagger[PROTECT_PARAMETERS].is_null() && operation[PROTECT_PARAMETERS].is_null();
+    if let Some(protects) = endpoint.protects_parameters.filter(|_| is_undecided) {
+        operation[PROTECT_PARAMETERS] = protects.into();
     }
     if let Some(members) = operation.as_object_mut() {
         members.remove(OWN_URL);

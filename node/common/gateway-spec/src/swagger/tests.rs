@@ -17,6 +17,7 @@ fn endpoint(method: &'static str, path: &str, action: &str, secret: Value) -> En
         origin: "https://host".to_owned(),
         own_url: None,
         credentials: Value::Null,
+        protects_parameters: None,
     }
 }
 
@@ -280,6 +281,29 @@ fn a_greedy_any_also_serves_its_parent_unless_that_has_operations() {
         let (_, found) = definition.router.find(path).unwrap();
         assert_eq!(found.iter().map(|index| &*definition.operations[*index].name).collect::<Vec<_>>(), [expected]);
     }
+}
+
+#[test]
+fn a_new_operation_protects_parameters_unless_the_document_decides() {
+    let plain = |path| endpoint("GET", path, "/me/a", Value::Null);
+    let protecting = |path| Endpoint { protects_parameters: Some(true), ..plain(path) };
+    let protected = |swagger: &Value| -> Vec<String> {
+        let operations = compile(swagger).unwrap().operations;
+        operations.iter().filter(|it| it.protects_parameters).map(|it| it.name.to_string()).collect()
+    };
+    let mut swagger = document(&[plain("/a"), protecting("/b"), plain("/b")]);
+    assert_eq!(protected(&swagger), ["GET /b"]);
+
+    swagger[PROTECT_PARAMETERS] = json!(false);
+    edit::add(&mut swagger, &protecting("/a"));
+    assert_eq!(protected(&swagger), ["GET /b"]);
+
+    (swagger[PROTECT_PARAMETERS], swagger["paths"]["/b"]["get"][PROTECT_PARAMETERS]) = (json!(true), json!(false));
+    edit::add(&mut swagger, &protecting("/b"));
+    assert_eq!(protected(&swagger), ["GET /a"]);
+
+    swagger[PROTECT_PARAMETERS] = json!("yes");
+    assert!(compile(&swagger).is_err_and(|error| error.contains("true or false")));
 }
 
 #[test]

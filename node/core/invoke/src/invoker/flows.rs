@@ -34,10 +34,10 @@ impl Invoker {
         let (context, id) = (&self.0.context, work.activation_id);
         // Steps register themselves. This entry keeps the flow listed between them.
         let _active = context.active.register(&work, None, &action);
-        let outside = match responder {
+        let outside = match &responder {
             None => OutsideNames::default(),
-            Some(_) => {
-                let sender = Sender::outside(action.protects_parameters);
+            Some(responder) => {
+                let sender = Sender::outside(responder.protects_parameters());
                 Lineage::update(&mut work, |lineage| lineage.chain.sender = Some(sender));
                 OutsideNames::of_input(&work.arguments, sender)
             }

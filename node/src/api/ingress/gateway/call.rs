@@ -111,13 +111,13 @@ impl GatewayCall<'_> {
         }
         let path = if backend.appends_request_path { path } else { rest };
         let path = if backend.path.is_empty() { Cow::Borrowed(path) } else { format!("{}{path}", backend.path).into() };
-        Ok(self.forward(api, backend, &path, &admitted, body).await)
+        Ok(self.forward(api, (operation, backend), &path, &admitted, body).await)
     }
 
     async fn forward(
         &self,
         api: &Api,
-        backend: &Backend,
+        (operation, backend): (&Operation, &Backend),
         path: &str,
         admitted: &Admitted,
         body: &mut Body,
@@ -143,7 +143,8 @@ impl GatewayCall<'_> {
         let is_foreign = backend.action.path.namespace != api.namespace;
         let vouched = verified.chain(configured).filter(|(name, _)| !(is_foreign && is_identity(name)));
         let headers: Vec<_> = vouched.chain(forwarding).collect();
-        let forwarded = Forwarded { backend, is_foreign, path, headers: &headers };
+        let protects_parameters = operation.protects_parameters;
+        let forwarded = Forwarded { backend, is_foreign, protects_parameters, path, headers: &headers };
         web::forward(request, &forwarded, body, self.state, self.transaction, self.received_ms).await
     }
 }

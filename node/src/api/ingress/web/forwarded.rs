@@ -10,6 +10,8 @@ pub struct Forwarded<'a> {
     pub backend: &'a Backend,
     /// Whether the API belongs to another namespace than the action's name. It is then a visitor like any other.
     pub is_foreign: bool,
+    /// Whether the operation protects the parameters of an action that has not decided that itself.
+    pub protects_parameters: bool,
     /// The value of `__ow_path`.
     pub path: &'a str,
     /// Headers that replace the caller's, by lower-case name. The first of a name counts.

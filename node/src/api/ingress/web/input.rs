@@ -18,7 +18,6 @@ use protocol::{
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::{AdmittedInput, Authenticator},
-    resolved::ResolvedAction,
 };
 use whisp_invoke::{media_type::MediaType, web::CONTEXT_ARGUMENTS};
 
@@ -116,7 +115,7 @@ impl Input<'_> {
             payload.string(QUERY, &normalized_query(self.query));
             self.write_body(&mut payload, content);
         } else {
-            self.write_parameters(&mut payload, content, &target.action)?;
+            self.write_parameters(&mut payload, content, target)?;
         }
         // `final` restricts only the caller's parameters, not the context.
         keys.admit_text(&payload.finish()).try_map(|payload| target.action.arguments_unchecked(&payload))
@@ -166,7 +165,7 @@ impl Input<'_> {
         &self,
         payload: &mut ObjectWriter,
         content: &Content,
-        action: &ResolvedAction,
+        target: &Target,
     ) -> Result<(), ArgumentsError> {
         let mut fields = BTreeMap::new();
         add_fields(&mut fields, self.query.as_bytes());
@@ -185,7 +184,8 @@ impl Input<'_> {
                 payload.string(name, value);
             }
         }
-        let protects_parameters = action.is_final || action.protects_parameters;
+        let action = &target.action;
+        let protects_parameters = action.is_final || target.protects_parameters;
         if names.iter().any(|name| action.reserves(name, protects_parameters) || CONTEXT_ARGUMENTS.contains(name)) {
             return Err(ArgumentsError::Final);
         }

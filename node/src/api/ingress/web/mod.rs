@@ -148,7 +148,10 @@ impl WebCall<'_> {
     }
 
     async fn call(&self, url: &WebUrl<'_>, body: &mut Body) -> Result<HttpResponse, ApiError> {
-        let target = Target::find(self.state, &url.action).await?;
+        let mut target = Target::find(self.state, &url.action).await?;
+        if self.forwarded.is_some_and(|forwarded| forwarded.protects_parameters) {
+            target.protect_unless_decided();
+        }
         if self.forwarded.is_none_or(|forwarded| forwarded.is_foreign) {
             closed::check(self.state, &url.action, &target.action.action.fqn())?;
         }
@@ -249,7 +252,7 @@ impl WebCall<'_> {
         // Free the body now: the call may wait for a minute.
         drop(received);
         let request = WebRequest { extension: url.extension, accept: media::ranges(self.request.headers()) };
-        let responder = Arc::new(WebResponder::new(request, target.rules));
+        let responder = Arc::new(WebResponder::new(request, target.rules, target.protects_parameters));
         let response = match arguments {
             Ok(arguments) => match self.invoke(target, arguments, Arc::clone(&responder), permit).await {
                 Ok(Answered::Whole(Invoked::Done(record))) => {

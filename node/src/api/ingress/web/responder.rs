@@ -18,19 +18,20 @@ use crate::api::request::error;
 pub(super) struct WebResponder {
     request: WebRequest,
     rules: Rules,
+    protects_parameters: bool,
     indent: Indent,
     /// The reply whose status is in the record. Keeping it saves parsing the result again.
     decided: Mutex<Option<Result<Reply, OutputError>>>,
 }
 
-/// The responder of a forwarded call. Its body is never sent, so it is not indented.
+/// The responder of a forwarded call. Its body is never sent, so it is not indented. The sending node has checked its input.
 pub fn responder_for_peer(request: WebRequest, rules: Rules) -> Arc<dyn Responder> {
-    Arc::new(WebResponder { indent: str::to_owned, ..WebResponder::new(request, rules) })
+    Arc::new(WebResponder { indent: str::to_owned, ..WebResponder::new(request, rules, false) })
 }
 
 impl WebResponder {
-    pub fn new(request: WebRequest, rules: Rules) -> Self {
-        Self { request, rules, indent: pretty, decided: Mutex::new(None) }
+    pub fn new(request: WebRequest, rules: Rules, protects_parameters: bool) -> Self {
+        Self { request, rules, protects_parameters, indent: pretty, decided: Mutex::new(None) }
     }
 
     /// The reply for the `record` of the finished call, which may have ended on a peer.
@@ -76,6 +77,10 @@ impl WebResponder {
 impl Responder for WebResponder {
     fn request(&self) -> &WebRequest {
         &self.request
+    }
+
+    fn protects_parameters(&self) -> bool {
+        self.protects_parameters
     }
 
     fn respond(&self, record: &Activation) -> HttpOutcome {

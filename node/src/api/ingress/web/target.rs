@@ -10,8 +10,12 @@ use protocol::{
 };
 use subtle::ConstantTimeEq;
 use whisp_cluster::{blobs::files::sha256, entities::decode};
-use whisp_entities::{EntityError, resolved::ResolvedAction};
+use whisp_entities::{
+    EntityError,
+    resolved::{ActionType, ResolvedAction},
+};
 use whisp_invoke::web::Rules;
+use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use crate::api::{
     ApiState,
@@ -30,6 +34,8 @@ pub struct Target {
     /// `web-custom-options`: the action handles OPTIONS and CORS.
     pub has_custom_options: bool,
     pub rules: Rules,
+    /// Whether the request may name no parameter of any step.
+    pub protects_parameters: bool,
 }
 
 impl Target {
@@ -44,6 +50,7 @@ impl Target {
                 is_raw: annotations::is_raw_http(&action.action.annotations),
                 has_custom_options: annotations::has_web_custom_options(&action.action.annotations),
                 rules: Rules::of(&action.action),
+                protects_parameters: action.protects_parameters,
                 action,
             }),
             Err(EntityError::Refused(ErrorCode::Forbidden, _)) => {
@@ -54,6 +61,15 @@ impl Target {
             Ok(_) | Err(EntityError::Refused(..)) => Err(ApiError::missing()),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Protects the parameters for a route, unless the action's annotations decide. `final` decides only for a function,
+    /// because it does not cover the steps of a sequence or composition.
+    pub fn protect_unless_decided(&mut self) {
+        let has = |name: &str| self.action.action.annotations.get(name).is_some();
+        let is_function = self.action.action_type == ActionType::Primitive;
+        let is_decided = has(PROTECT_PARAMETERS.name) || is_function && has(annotations::FINAL);
+        self.protects_parameters |= !is_decided;
     }
 
     /// Whether `require-whisk-auth` lets a request through. `given` is its [`SECRET_HEADER`], and `caller` the identity

@@ -7,13 +7,12 @@ use protocol::{
     app,
 };
 use serde_json::{Value, json};
-use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use super::management::{self, Selection, check_path, general, join, parse_verb};
 use crate::{
     Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Route,
     commands::suggest,
-    output, protection,
+    output,
     swagger::{self, OWN_URL, OWN_URL_VALUES, path_parameters},
     text,
 };
@@ -143,7 +142,7 @@ impl Arguments {
                 "authkey": client.key(),
             },
         });
-        swagger::restrict_new_api(&mut apidoc);
+        swagger::restrict_operation(&mut apidoc);
         self.set_own_url(&mut apidoc);
         let mut response_type = self.response_type(path);
         match target(&client, action)? {
@@ -196,20 +195,7 @@ fn target(client: &Client, name: &Name) -> Result<Target, Error> {
             "Action '{name}' is not a web action. Make it one with `whisp action update \"{name}\" --web true`"
         )));
     }
-    // Only its own package can change an action, and not a binding.
-    let is_own =
-        action["namespace"].as_str().is_some_and(|path| path.split_once('/').map(|it| it.1) == name.package.as_deref());
-    if is_own && protection::is_missing_on_action(action["exec"]["kind"] == "sequence", annotation) {
-        protect_parameters(client, name)?;
-    }
     Ok(Target::WebAction(annotation(REQUIRE_WHISK_AUTH)))
-}
-
-/// Gives a web action that another client has created the protection that `whisp` would have given it.
-fn protect_parameters(client: &Client, name: &Name) -> Result<(), Error> {
-    let update = json!({ "annotations": [{ "key": PROTECT_PARAMETERS.name, "value": true }] });
-    let updated = client.put(&name.route(Collection::Actions).query("overwrite", true), &update);
-    updated.map(drop).map_err(|error| general(format!("Unable to protect the parameters of '{name}'"), error))
 }
 
 /// The document in `file`. The host validates its contents.

@@ -18,6 +18,10 @@ impl Responder for Teapot {
         &self.0
     }
 
+    fn protects_parameters(&self) -> bool {
+        false
+    }
+
     fn respond(&self, _: &protocol::Activation) -> HttpOutcome {
         HttpOutcome { status: 418, flaw: None }
     }

@@ -76,7 +76,7 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
   const willBeStrict = strict ?? (storedStrict ?? !isWeb(action)) === true;
   async function save() {
     const annotations = willBeWeb === isWeb(action) ? [] : webAnnotations(willBeWeb);
-    if (willBeWeb && !isWeb(action)) annotations.push(...missingProtection(action, true));
+    if (willBeWeb && !isWeb(action)) annotations.push(...missingProtection(action));
     if (willBeWeb && (willBeStrict !== (storedStrict === true) || strict !== undefined)) {
       annotations.push({ key: WEB_STRICT, value: willBeStrict });
     }

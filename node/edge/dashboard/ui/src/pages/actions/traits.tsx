@@ -40,9 +40,9 @@ export function webAnnotations(isOn: boolean): KeyValue[] {
 export const PROTECT_PARAMETERS = 'protect-parameters';
 
 /** What a web action needs beside its own `final` to protect its parameters, unless its owner has decided. */
-export function missingProtection(action: Annotated, isFinalSet: boolean): KeyValue[] {
+export function missingProtection(action: Annotated): KeyValue[] {
   const isFlow = kindOf(action) === 'sequence' || Boolean(annotation(action, 'conductor'));
-  const isMissing = annotation(action, PROTECT_PARAMETERS) === undefined && (isFlow || !isFinalSet);
+  const isMissing = annotation(action, PROTECT_PARAMETERS) === undefined && isFlow;
   return isMissing ? [{ key: PROTECT_PARAMETERS, value: true }] : [];
 }
 

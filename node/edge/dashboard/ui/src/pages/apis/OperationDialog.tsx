@@ -8,7 +8,6 @@ import type { Action } from '../../api/types';
 import { FormDialog, Select, TextField, toast } from '../../components';
 import { shellWord } from '../../format';
 import { navigate } from '../../router';
-import { missingProtection } from '../actions/traits';
 import { qualifyAction } from '../triggers/feeds';
 import { ActionField } from '../triggers/NameField';
 import { apiLink, manage, useApis } from './api';
@@ -43,7 +42,7 @@ export function OperationDialog({ basePath: given, onClose }: { basePath?: strin
   async function create() {
     const name = nameWithin(namespace, qualifyAction(action.trim()) ?? '');
     if (!name) throw new Error('Choose an action of your own namespace.');
-    const { isApp, secureKey } = await prepareTarget(namespace, name);
+    const { isApp, secureKey } = await readTarget(name);
     // The node would replace an existing operation without a word.
     const existing = (await apis.refetch({ throwOnError: true })).data?.apis.find((api) => api.basePath === basePath);
     if (existing?.operations.some(({ operation }) => operation === `${method} ${path}`)) {
@@ -58,6 +57,7 @@ export function OperationDialog({ basePath: given, onClose }: { basePath?: strin
       pathParameters: parameters,
       // A new API takes no cookies from the pages of other origins.
       'x-whisp-credentials': 'listed-origins',
+      'x-whisp-protect-parameters': true,
       // The node requires `authkey` and ignores its value.
       action: { namespace, name, backendMethod: method, backendUrl, authkey: 'unused', secureKey },
     };
@@ -110,11 +110,8 @@ function pathProblem(path: string): string | undefined {
   return path.startsWith('/') ? undefined : 'Enter a path that begins with a slash.';
 }
 
-/**
- * Protects the parameters of the web action `name`, as `whisp api create` does. Returns whether it is an app, or else the
- * secret that the gateway must send to it, if it has one.
- */
-async function prepareTarget(namespace: string, name: string): Promise<{ isApp: boolean; secureKey?: unknown }> {
+/** Whether `name` is an app, or else the secret that the gateway must send to that web action, if it has one. */
+async function readTarget(name: string): Promise<{ isApp: boolean; secureKey?: unknown }> {
   const action = await request<Action>('GET', apiPath('actions', name), { query: { code: false } }).catch(
     (error: unknown) => {
       throw hasStatus(error, 404) ? new Error(`The action ${name} does not exist.`) : error;
@@ -123,11 +120,6 @@ async function prepareTarget(namespace: string, name: string): Promise<{ isApp: 
   if (annotation(action, 'whisp-app')) return { isApp: true };
   if (annotation(action, 'web-export') !== true) {
     throw new Error(`${name} is not a web action. Make it one with: whisp action update ${shellWord(name)} --web true`);
-  }
-  const annotations = missingProtection(action, annotation(action, 'final') !== undefined);
-  // Only its own package can change an action, and not a binding.
-  if (annotations.length > 0 && nameWithin(namespace, `${action.namespace}/${action.name}`) === name) {
-    await request('PUT', apiPath('actions', name), { query: { overwrite: true }, body: { annotations } });
   }
   const secret = annotation(action, 'require-whisk-auth');
   return { isApp: false, secureKey: typeof secret === 'boolean' ? undefined : secret };
