@@ -103,3 +103,15 @@ fn escaped_and_split_secrets_and_tokens_reach_no_log() {
     assert_masked(&follower.output());
     user.ok(&["activation", "cancel", &id]);
 }
+
+#[test]
+fn a_callers_bearer_token_reaches_the_code_but_no_log_or_error() {
+    const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhZGEiLCJleHAiOjF9.c2lnbmF0dXJlLW9mLXRoZS10b2tlbg";
+    const LOG: &str =
+        "function main({ token }) { console.log('got', token); throw new Error(`${token.length} ${token}`); }";
+    let node = TestNode::start(program(), Options::default());
+    node.api().put_action("log", "nodejs:default", LOG, ActionOptions::default());
+    let record = node.api().invoke_to_record("log", &json!({ "token": TOKEN })).to_string();
+    assert!(record.contains("got ***") && record.contains(&format!("{} ***", TOKEN.len())), "{record}");
+    assert!(!record.contains("c2lnbmF0"), "{record}");
+}

@@ -1,6 +1,7 @@
 //! Replaces secrets in a container's output, before anything splits or truncates its lines.
 
 mod forms;
+mod jwt;
 
 use std::{
     fmt,
@@ -166,6 +167,7 @@ impl LogMask {
         for token in self.tokens.read().iter() {
             found.extend(token.find_iter(text).map(|start| start..start + token.needle().len()));
         }
+        found.extend(jwt::find(text));
         found
     }
 
@@ -243,11 +245,12 @@ impl MaskFilter {
     fn advance(&mut self, emit: &mut dyn FnMut(&[u8])) {
         let Some(mask) = &self.mask else { return };
         let context = mask.context();
+        let end = self.window.len().saturating_sub(context).min(jwt::unfinished(&self.window).unwrap_or(usize::MAX));
         // Waiting for this much keeps the cost of small writes linear.
-        if self.window.len() < self.emitted + 2 * context {
+        if end < self.emitted + context {
             return;
         }
-        let stopped = mask.write(&self.window, self.emitted..self.window.len() - context, emit);
+        let stopped = mask.write(&self.window, self.emitted..end, emit);
         self.window.drain(..stopped - context);
         self.emitted = context;
     }

@@ -40,6 +40,19 @@ fn a_token_that_is_added_is_masked_in_a_line_that_has_begun() {
     assert_eq!(mask.token_count(), 2);
 }
 
+#[test]
+fn a_jwt_is_masked_however_its_line_is_split() {
+    let token = format!("eyJhbGciOiJFUzI1NiJ9.eyJ{}.{}", "c".repeat(900), "s-_".repeat(114));
+    let line = |token: &str| format!("{} 'Bearer {token}', eyJhbGciOiJFUzI1NiJ9.txt {token}.\n", "x".repeat(500));
+    for size in [1, 7, 300, 4096] {
+        let (mut filter, mut output) = (MaskFilter { mask: Some(mask(&[])), ..MaskFilter::default() }, Vec::new());
+        for piece in line(&token).as_bytes().chunks(size) {
+            filter.write(piece, &mut |bytes| output.extend_from_slice(bytes));
+        }
+        assert_eq!(String::from_utf8(output).unwrap(), line("***"), "{size}");
+    }
+}
+
 proptest! {
     #[test]
     fn a_mask_for_one_text_hides_what_the_whole_mask_hides(
