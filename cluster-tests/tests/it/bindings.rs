@@ -1,5 +1,6 @@
 //! Queued work whose caller loses access to a shared package.
 
+mod keys;
 mod shared_packages;
 
 use std::time::Duration;

@@ -21,6 +21,7 @@ use serde_json::json;
 use whisp_plan::uploaded_image::UploadedImage;
 use whisp_public_api::settings::PROTECT_PARAMETERS;
 
+pub use super::resolve::sharing::KeyConsent;
 use super::{
     environment_hash,
     requirements::NodeRequirements,

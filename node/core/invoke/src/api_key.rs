@@ -1,14 +1,52 @@
-//! The API key of an app. A server reads it only at its start, so the key selects the pool, as a secret does: after a
+//! The API key that code gets.
+//!
+//! An app's server reads it only at its start, so the key selects the pool, as a secret does: after a
 //! rotation, a user's departure or the first key with a lower role, requests go to new containers.
 
-use protocol::identity::Identity;
-use whisp_base::stable_hash::StableHasher;
-use whisp_entities::{auth::Authenticator, resolved::ResolvedAction};
+use protocol::{command::AcceptedWork, identity::Identity};
+use whisp_base::{clock, stable_hash::StableHasher};
+use whisp_entities::{
+    auth::{Authenticator, passed_keys},
+    resolved::{KeyConsent, ResolvedAction},
+};
+
+const NO_CONSENT: &str = "The action belongs to another namespace, and asks for your API key. If you trust its owner, \
+    call it through a binding with `-a provide-api-key true`. With `false`, it runs without the key.";
+
+/// The key for a function's call. It is empty if the caller's key was revoked or is withheld, because a warm container
+/// would otherwise keep that of its previous caller.
+///
+/// # Errors
+/// The sentence for the activation's record, if another namespace's action asks for the key without consent.
+pub(crate) fn of_call(
+    keys: &Authenticator,
+    work: &AcceptedWork,
+    action: &ResolvedAction,
+) -> Result<Option<String>, &'static str> {
+    if !action.provides_api_key {
+        return Ok(None);
+    }
+    let key = match action.key_consent(&work.namespace) {
+        KeyConsent::Given => keys.api_key_for(work).unwrap_or_default(),
+        KeyConsent::Withheld => passed_key(keys, work).unwrap_or_default(),
+        KeyConsent::Missing => passed_key(keys, work).ok_or(NO_CONSENT)?,
+    };
+    Ok(Some(key))
+}
+
+/// A key of the caller's namespace in the argument `authKey`, which a feed action has anyway.
+fn passed_key(keys: &Authenticator, work: &AcceptedWork) -> Option<String> {
+    let is_callers = |key: &&str| {
+        keys.holder_of(key, clock::unix_ms()).is_some_and(|holder| holder.identity.namespace == work.namespace)
+    };
+    let arguments: &str = &work.arguments;
+    passed_keys(arguments).map(|range| &arguments[range]).find(is_callers).map(str::to_owned)
+}
 
 /// The `init_env` of work that stands for a request to `action`, if that is an app. The container starts with this very
 /// value, so its key and its pool always agree.
 pub(crate) fn variables(keys: &Authenticator, owner: &Identity, action: &ResolvedAction) -> Vec<(String, String)> {
-    if action.app.is_none() || !action.provides_api_key {
+    if action.app.is_none() || !action.provides_api_key || action.key_consent(&owner.namespace) != KeyConsent::Given {
         return Vec::new();
     }
     Vec::from_iter(keys.credentials_of(&owner.uuid).map(|key| ("__OW_API_KEY".to_owned(), key)))

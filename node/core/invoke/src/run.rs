@@ -48,6 +48,7 @@ use crate::{
         large_result,
         record::{self, Times},
     },
+    api_key,
     call_chain::CallChain,
     context::{ActiveGuard, Context},
     grants::Running,
@@ -341,7 +342,6 @@ async fn attempt(
     let work = &job.work;
     let limits = &action.action.limits;
     let timeout = Duration::from_millis(limits.timeout_ms.into());
-    let api_key = api_key(context, work, action);
     let template_permit = if action.forks && !lease.initialized { Box::pin(lease.join_template()).await } else { None };
     let mut times = Times { wait_ms: clock::unix_ms().saturating_sub(work.received_ms), ..Times::default() };
 
@@ -363,6 +363,10 @@ async fn attempt(
     {
         return refused(&cause, times);
     }
+    let api_key = match api_key::of_call(&context.keys, work, action) {
+        Ok(api_key) => api_key,
+        Err(cause) => return refused(cause, times),
+    };
     if !lease.initialized {
         let start = Start { context, work, action, api_key: api_key.as_deref() };
         times = match Box::pin(start.initialize(lease, template_permit, times, findings)).await {
@@ -446,11 +450,6 @@ async fn attempt(
         }
         RunVerdict::Reschedule => not_started(&called),
     }
-}
-
-/// Empty if the caller's key was revoked, because a warm container would otherwise keep that of its previous caller.
-fn api_key(context: &Context, work: &AcceptedWork, action: &ResolvedAction) -> Option<String> {
-    action.provides_api_key.then(|| context.keys.api_key_for(work).unwrap_or_default())
 }
 
 async fn loss(

@@ -56,9 +56,10 @@ settings! {
             "Refuses a web request to the action, or an event of the trigger's feed, that \
              [names a parameter](../functions/sequences.md#input-from-outside) of any step.",
         );
-    PROVIDE_API_KEY = Setting::new(names::PROVIDE_API_KEY, &[Function, App], Truthy)
+    PROVIDE_API_KEY = Setting::new(names::PROVIDE_API_KEY, &[Function, App, Binding], Truthy)
         .also_called(&["providekey"])
-        .described("Gives the code a key for the API. A new action gets `false`.");
+        .described("Gives the code a key for the API. A new action gets `false`. Another namespace's action also needs it on \
+             your binding.");
     PROVIDE_STATE = Setting::new(names::PROVIDE_STATE, &[Function, App, Binding], Flag)
         .described(
             "Decides whether the code reaches the caller's [state](../functions/state.md). The default is `true`, \

@@ -7,12 +7,21 @@ use std::{collections::HashSet, sync::Arc};
 
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
+    annotations::PROVIDE_API_KEY,
     entity::{Action, Parameter, Parameters},
 };
 use whisp_containers::logs::{LogMask, SecretPatterns};
 
 use super::reference::Reference;
-use crate::{encryption::Keyring, reach::Reached, resolved::ResolvedAction, secrets::sensitive_arguments};
+use crate::{
+    encryption::Keyring,
+    reach::Reached,
+    resolved::{ActionType, ResolvedAction},
+    secrets::sensitive_arguments,
+};
+
+/// Only the operator, who can read every key, stores actions there.
+const SYSTEM_NAMESPACE: &str = "whisk.system";
 
 /// What resolution has learned about the owner's and the binding's parts of an action.
 #[derive(Debug, Clone, Default)]
@@ -23,12 +32,25 @@ pub(crate) struct Sharing {
     binding_variables: Vec<String>,
     /// The last purge of the action's namespace, if other namespaces can use its name.
     pub purged_at: Option<Revision>,
+    /// What the binding itself says of `provide-api-key`. A provider's annotation cannot speak for it.
+    binding_provides_key: Option<bool>,
+}
+
+/// Whether a caller lets an action have its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyConsent {
+    Given,
+    /// The code runs without the key.
+    Withheld,
+    /// The action asks for the key, and the caller has not decided.
+    Missing,
 }
 
 impl Sharing {
     pub fn of(reached: &Reached, purged_at: Option<Revision>) -> Self {
         let mut sharing = Self { purged_at, ..Self::default() };
         let Some(provider) = &reached.provider else { return sharing };
+        sharing.binding_provides_key = reached.package.annotations.get(PROVIDE_API_KEY).map(|it| it.as_str() == "true");
         let declared = |is_open: bool| -> HashSet<&str> {
             let variables = provider.parameters.0.iter().filter(|entry| entry.init && entry.value.is_null() == is_open);
             variables.map(|entry| &*entry.key).collect()
@@ -84,6 +106,24 @@ impl ResolvedAction {
             "The action has variables or encrypted parameters of its owner, so another namespace cannot set its variable \
              '{name}'."
         ))
+    }
+
+    /// Whether `caller` gives its key to this action, which has `provide-api-key`.
+    pub fn key_consent(&self, caller: &EntityName) -> KeyConsent {
+        let home = &self.action.path.namespace;
+        if home == caller {
+            return KeyConsent::Given;
+        }
+        // An action without the annotation has not asked. Composer sets it on every composition, although few use the key.
+        let has_asked =
+            self.action.annotations.get(PROVIDE_API_KEY).is_some() && self.action_type != ActionType::Conductor;
+        let is_callers = self.binding.as_ref().is_some_and(|binding| binding.path.namespace == *caller);
+        match self.sharing.binding_provides_key.filter(|_| is_callers) {
+            Some(true) => KeyConsent::Given,
+            None if home.as_str() == SYSTEM_NAMESPACE => KeyConsent::Given,
+            None if has_asked => KeyConsent::Missing,
+            Some(false) | None => KeyConsent::Withheld,
+        }
     }
 
     /// [`Self::log_mask`] for a container whose output and exceptions `caller` reads.

@@ -24,12 +24,10 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-use super::{
-    Attempt, Findings, api_key, call::call, care, forks, loss, not_started, out_of_memory, refused, unreadable,
-};
+use super::{Attempt, Findings, call::call, care, forks, loss, not_started, out_of_memory, refused, unreadable};
 use crate::{
     activations::record::Times,
-    built,
+    api_key, built,
     context::Context,
     job::failure,
     launch::Launcher,
@@ -216,7 +214,9 @@ pub(crate) async fn load(
     action: &ResolvedAction,
     lease: &mut Lease,
 ) -> Result<Vec<String>, InitFailure> {
-    let (api_key, mut findings) = (api_key(context, work, action), Findings::default());
+    // If calls are refused for lack of consent, the code loads without a key.
+    let (api_key, mut findings) =
+        (api_key::of_call(&context.keys, work, action).unwrap_or_default(), Findings::default());
     let template_permit = lease.join_template().await;
     let start = Start { context, work, action, api_key: api_key.as_deref() };
     match start.initialize(lease, template_permit, Times::default(), &mut findings).await {
