@@ -61,6 +61,7 @@ fn policies_guard_an_app_and_close_its_host_names() {
     }
     let seen = customer.get("//api/tester/shop/admin/a").expect(200);
     assert_eq!((&seen["url"], &seen["headers"]["x-api-key-id"]), (&json!("/admin/a"), &key["id"]));
+    assert_eq!(seen["headers"].get("x-api-key"), None);
     assert_eq!([(); 2].map(|()| customer.get("//api/tester/shop/admin/a").status), [200, 429]);
     let (_, head) = Visitor::new(node.address(), "gateway").upgrade("/api/tester/shop/admin/socket");
     assert!(head.starts_with("HTTP/1.1 401 "), "{head}");

@@ -45,6 +45,7 @@ fn a_policy_closes_every_alias_of_its_target_while_it_lasts() {
     let mut limited = keyed("_/p/a");
     (limited["securityDefinitions"], limited["x-ibm-rate-limit"]) =
         (Value::Null, json!([{ "rate": 9, "unit": "day" }]));
+    limited["security"] = json!([]);
     import(&owner, &limited).expect(200);
     limited["paths"] = keyed("tester/p/a")["paths"].take();
     import(&other, &limited).expect(200);

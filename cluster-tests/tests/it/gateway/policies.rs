@@ -74,11 +74,9 @@ fn keys_are_issued_checked_shared_and_revoked() {
     put_echo(&owner);
     import(&owner, "/shop", api_key(), json!({ "/items": {}, "/open": { "security": [] } })).expect(200);
     let (id, key) = issue(&owner, "/shop");
-    // Checked before the key is used, because the echo action returns its headers into activation records.
     assert!(is_on_disk(&node, &id), "the search must be able to find a record");
-    assert!(!is_on_disk(&node, &key[22..]));
-
     assert_keys_are_checked(&node, &id, &key);
+    assert!(!is_on_disk(&node, &key[22..]));
     assert_client_secrets_are_checked(&node, &key);
     assert_bad_requests_change_nothing(&node, &key);
     assert_shares_control_other_namespaces(&node);
@@ -106,6 +104,54 @@ fn keys_are_issued_checked_shared_and_revoked() {
     assert_eq!(late.get("/sharedapis").expect(200), json!([]));
     import(&owner, "/shop", api_key(), json!({ "/items": {} })).expect(200);
     assert_eq!((with_key(&kept), owner.get("/apikeys?api=/shop").expect(200)), (401, json!([])));
+}
+
+#[test]
+fn an_action_gets_no_key_of_its_caller() {
+    let node = TestNode::start(program(), with_config(""));
+    let owner = node.api();
+    put_echo(&owner);
+    let policies = json!({
+        "security": [{ "header": [] }, { "query": [] }, { "client_id": [], "client_secret": [] }],
+        "securityDefinitions": {
+            "header": { "type": "apiKey" },
+            "query": { "type": "apiKey", "in": "query", "name": "key" },
+            "client_id": { "type": "apiKey" },
+            "client_secret": { "type": "apiKey" },
+        },
+    });
+    import(&owner, "/shop", policies, json!({ "/items": {}, "/open": { "security": [] } })).expect(200);
+    let (id, key) = issue(&owner, "/shop");
+    for path in ["/shop/items", "/shop/open"] {
+        for reply in [
+            call(&node, &format!("{path}?a=b"), &[("X-API-Key", &key)]),
+            call(&node, &format!("{path}?a=b"), &[("x-client-id", &id), ("x-client-secret", &key)]),
+            call(&node, &format!("{path}?key={key}&a=b&k%65y={}", key.replace('_', "%5F")), &[]),
+        ] {
+            assert!(!reply.text.contains(&key[22..]), "{}", reply.text);
+            let seen = reply.expect(200);
+            assert_eq!(seen["a"], "b");
+            assert!(seen["__ow_headers"]["x-forwarded-url"].as_str().unwrap().ends_with("?a=b"), "{seen}");
+            assert_eq!(seen["__ow_headers"]["x-api-key-id"] == id, path == "/shop/items");
+        }
+    }
+    assert_eq!(call(&node, "/shop/open?key=colour", &[]).expect(200)["key"], "colour");
+}
+
+#[test]
+fn a_document_that_has_lost_an_operations_security_is_refused() {
+    let node = TestNode::start(program(), with_config(""));
+    let owner = node.api();
+    put_echo(&owner);
+    let mut policies = api_key();
+    policies["security"] = json!([{ "key": [] }, {}]);
+    let replace = |admin: Value| import(&owner, "/shop", policies.clone(), json!({ "/items": {}, "/admin": admin }));
+    replace(json!({ "security": [{ "key": [] }] })).expect(200);
+    assert_error(replace(json!({})), 502, "lacks the 'security' of GET /admin");
+    assert_error(import(&owner, "/shop", json!({}), json!({ "/admin": {} })), 502, "would let anyone call GET /admin");
+    call(&node, "/shop/admin", &[]).expect(401);
+    replace(json!({ "security": [] })).expect(200);
+    call(&node, "/shop/admin", &[]).expect(200);
 }
 
 fn assert_keys_are_checked(node: &TestNode, id: &str, key: &str) {

@@ -114,14 +114,14 @@ fn each_kind_of_protection_keeps_an_api() {
     assert_eq!(call(&node, "wrong"), 401);
 
     println!("a key, and then a share, remains from an earlier policy");
-    let no_policy = json!({ "securityDefinitions": null, "security": null });
+    let no_policy = json!({ "securityDefinitions": null, "security": [] });
     issue_key(&owner);
     assert!(set_policies(&owner, &no_policy).contains("lets anyone call GET /items without a key"));
     assert!(is_kept());
     let id = owner.get("/apikeys?api=/shop").expect(200)[0]["id"].take();
     owner.delete(&format!("/apikeys/{}?api=/shop", id.as_str().unwrap())).expect(200);
     assert!(!is_kept());
-    set_policies(&owner, &key_policy());
+    set_policies(&owner, &json!({ "securityDefinitions": key_policy()["securityDefinitions"], "security": null }));
     owner.put("/apisharing?api=/shop", &json!({ "sharing": "public" })).expect(200);
     set_policies(&owner, &no_policy);
     assert!(is_kept());

@@ -104,13 +104,13 @@ impl ApiPolicy {
         self.uses_keys
     }
 
-    pub fn is_secret_header(&self, lower_case_name: &str) -> bool {
+    pub fn is_key_header(&self, lower_case_name: &str) -> bool {
         let matches =
             |field: &Field| matches!(field, Field::Header { lower_case, .. } if lower_case == lower_case_name);
-        lower_case_name == "authorization" || self.secrets.iter().any(matches)
+        self.secrets.iter().any(matches)
     }
 
-    pub fn is_secret_parameter(&self, name: &str) -> bool {
+    pub fn is_key_parameter(&self, name: &str) -> bool {
         self.secrets.iter().any(|field| matches!(field, Field::Query(secret) if secret == name))
     }
 }

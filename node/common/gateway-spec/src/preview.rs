@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::{
     request::{Creation, Form},
-    swagger::{edit, import, paths, storable},
+    swagger::{edit, import, paths, protection, storable},
 };
 
 /// The document that a node would store for the arguments of `createApi`. `stored` is the API's present document.
@@ -26,6 +26,7 @@ pub fn preview(
     let swagger = match creation.map_err(|text| text.trim_start_matches(Creation::FAILURE).to_owned())?.0 {
         Form::Swagger { mut swagger, origin } => {
             import::prepare(&mut swagger, &namespace, &origin)?;
+            stored.map(|stored| protection::check_dropped_security(&stored, &swagger)).transpose()?;
             swagger
         }
         Form::Endpoint { api, title, endpoint } => {

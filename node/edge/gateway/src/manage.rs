@@ -121,6 +121,9 @@ impl Gateway {
         let (swagger, definition) = prepared.await?;
         self.policies().verify(&definition.policy).await.map_err(|error| error.to_string())?;
         self.change(caller, move |gateway, apis| {
+            if let Some(before) = apis.swagger(gateway, &definition.base_path) {
+                protection::check_dropped_security(&before, &swagger)?;
+            }
             let replaced = apis.definition(gateway, &definition.base_path);
             let warnings = replaced.map(|replaced| protection::replacement_warnings(&replaced, &definition));
             let (txn, of_addresses) = apis.put(gateway, &swagger)?;
@@ -231,29 +234,38 @@ impl Gateway {
 }
 
 /// Prepares the deletion of the last user of `namespace`, so that a later owner of the name inherits nothing of the
-/// gateway. Deletes the APIs now, because their keys may not fit into one log entry, and returns what the deletion's
-/// transaction must add. That fails if an API was created in between.
+/// gateway. Deletes the APIs' keys and shares now, because they may not fit into one log entry, and returns what the
+/// deletion's transaction must add. The APIs stay until then, and keep their targets closed. That transaction fails if an
+/// API has changed in between.
 ///
 /// # Errors
-/// [`GatewayError`]; some APIs may be deleted already.
+/// [`GatewayError`]; some keys may be deleted already.
 #[boxed]
 pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Result<MetaTxn, GatewayError> {
     if groups.require(Feature::Apis).is_err() {
         return Ok(MetaTxn::default());
     }
-    // Fixed at the first look, so that a user who keeps creating APIs cannot prolong this.
+    // Fixed at the first look, so that a user who keeps creating keys cannot prolong this.
     let mut attempts = None;
     while attempts != Some(0) {
         groups.up_to_date(PROPOSE_TIMEOUT).await?;
         let (reader, namespace) = (groups.clone(), namespace.clone());
         let planned = blocking(move || {
             let apis = StoredApis::read(&reader, namespace)?;
-            if let Some((key, stored)) = apis.entries.first() {
-                return Ok((apis.delete(&reader, key, &stored.value)?, apis.entries.len() as u32));
+            let mut deletion = apis.recount(0);
+            for (key, stored) in &apis.entries {
+                let id = ApiId::new(&apis.namespace, &stored.value.id);
+                let (condition, ops) = policy::removal(&reader, &id)?;
+                if policy::has_keys_or_shares(&reader, &id)? {
+                    return Ok((MetaTxn { conditions: vec![condition], ops }, apis.entries.len() as u32));
+                }
+                deletion.conditions.push(condition);
+                deletion.ops.extend(ops.into_iter().chain([StoredApi::delete(key)]));
             }
             let (conditions, ops) = policy::namespace_removal(&reader, &apis.namespace)?;
             let mut txn = MetaTxn { conditions, ops };
-            txn.conditions.push(ApiCount::unchanged(apis.namespace.as_str(), None));
+            txn.conditions.extend(deletion.conditions);
+            txn.ops.extend(deletion.ops);
             domains::revoke_all(&reader, &apis.namespace, &mut txn)?;
             hosts::retire_all(&reader, &apis.namespace, &mut txn)?;
             Ok((txn, 0))
@@ -298,8 +310,13 @@ impl StoredApis {
 
     /// `None` if there is no such API, or if its document is unreadable or invalid, which must not prevent a replacement.
     fn definition(&self, gateway: &Gateway, base_path: &str) -> Option<Definition> {
+        Definition::compile(&self.swagger(gateway, base_path)?, &self.namespace).ok()
+    }
+
+    /// `None` if there is no such API, or if its document is unreadable.
+    fn swagger(&self, gateway: &Gateway, base_path: &str) -> Option<Value> {
         let (key, stored) = self.entries.iter().find(|(key, _)| split_key(key).1 == base_path)?;
-        Definition::compile(&stored.value.swagger(key, &gateway.0.key).ok()?, &self.namespace).ok()
+        stored.value.swagger(key, &gateway.0.key).ok()
     }
 
     /// Refuses the `edited` document if it keeps a route into a namespace that was purged after the API was written.

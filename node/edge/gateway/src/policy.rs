@@ -26,7 +26,7 @@ use whisp_transport::liveness::Members;
 pub(crate) use self::keys::has_keys_or_shares;
 pub use self::{
     admission::{Admitted, Rejection},
-    keys::{IssuedKey, KeyError, KeyId, KeyInfo, SharedApi, Sharing, Target, namespace_removal, removal},
+    keys::{IssuedKey, KEY_PREFIX, KeyError, KeyId, KeyInfo, SharedApi, Sharing, Target, namespace_removal, removal},
 };
 use self::{keys::Keys, rate::Limiter};
 

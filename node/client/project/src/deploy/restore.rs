@@ -11,6 +11,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
+use whisp_api_spec::swagger::protection;
 use whisp_client::{Error, output};
 
 use self::{actions::ActionSnapshot, apps::AppSnapshot, triggers::TriggerSnapshot};
@@ -146,7 +147,10 @@ impl Snapshot {
             Self::Trigger(before) => triggers::restore(host, before, steps),
             Self::Rule(Some(before)) => entities::restore_rule(host, &before),
             Self::Rule(None) => entities::remove(host, first),
-            Self::Api(Some(document)) => {
+            Self::Api(Some(mut document)) => {
+                if let Some(current) = host.apis()?.get(name) {
+                    protection::state_security(&current.document, &mut document);
+                }
                 let apidoc = json!({ "namespace": host.namespace, "swagger": document.to_string() });
                 host.client
                     .post(&host.gateway("createApi.http"), &json!({ "apidoc": apidoc }))

@@ -3,13 +3,17 @@
 //! The policies at the top of a document belong to the API, and outlast its operations. An operation's own policies are
 //! deleted with it.
 
+mod dropped;
 mod replacement;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-pub use self::replacement::replacement_warnings;
+pub use self::{
+    dropped::{check_dropped_security, state_security},
+    replacement::replacement_warnings,
+};
 use super::{is_extension, is_operation, operation_method};
 use crate::policy::{ApiPolicy, LIMIT_FIELDS};
 
@@ -78,12 +82,15 @@ fn operations(swagger: &Value) -> BTreeMap<String, &Value> {
     let mut operations = BTreeMap::new();
     for (path, item) in members(&swagger["paths"]).filter(|(path, _)| !is_extension(path)) {
         for (verb, operation) in members(item).filter(|(verb, _)| is_operation(verb)) {
-            // An edit adds the slash that a path of an earlier release may lack.
-            let path = path.strip_prefix('/').unwrap_or(path);
-            operations.insert(format!("{} /{path}", operation_method(verb).unwrap_or(verb)), operation);
+            operations.insert(operation_name(path, verb), operation);
         }
     }
     operations
+}
+
+fn operation_name(path: &str, verb: &str) -> String {
+    // An edit adds the slash that a path of an earlier release may lack.
+    format!("{} /{}", operation_method(verb).unwrap_or(verb), path.strip_prefix('/').unwrap_or(path))
 }
 
 fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {

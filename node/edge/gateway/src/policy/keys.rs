@@ -21,6 +21,7 @@ use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::{Groups, ProposeError};
 
 pub(crate) use self::cleanup::has_keys_or_shares;
+pub use self::stored::KEY_PREFIX;
 use self::{
     cache::{ApiKeys, Cache},
     stored::{Access, Record, StoredKey, document_key},

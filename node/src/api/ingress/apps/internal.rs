@@ -74,7 +74,16 @@ async fn call(
     let headers: Vec<_> = forwarded.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
 
     let caller = &AppCaller::Code(code);
-    let incoming = Incoming { request, state, transaction, action: &app, target: &target, headers: &headers, caller };
+    let incoming = Incoming {
+        request,
+        state,
+        transaction,
+        action: &app,
+        target: &target,
+        headers: &headers,
+        withheld: &[],
+        caller,
+    };
     let mut response = serve(&incoming, Entrance::Internal, body).await;
     if response.status().is_redirection()
         && let Some(location) = response.headers_mut().get_mut(LOCATION)

@@ -72,6 +72,8 @@ pub(crate) struct Incoming<'a> {
     pub target: &'a str,
     /// Headers that replace the client's and the node's, by lower-case name. The first of a name counts.
     pub headers: &'a [(&'a str, &'a str)],
+    /// The client's headers that were meant for the gateway, by lower-case name.
+    pub withheld: &'a [&'a str],
     /// Before the gate, only the namespace's own code is identified.
     pub caller: &'a AppCaller,
 }
@@ -118,8 +120,16 @@ pub(crate) async fn answer(
         // No binding leads to an app.
         closed::check(state, action, action)?;
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-        let incoming =
-            Incoming { request, state, transaction, action, target, headers: &[], caller: &AppCaller::Anonymous };
+        let incoming = Incoming {
+            request,
+            state,
+            transaction,
+            action,
+            target,
+            headers: &[],
+            withheld: &[],
+            caller: &AppCaller::Anonymous,
+        };
         let mut response = serve(&incoming, Entrance::Host, body).await;
         respond::mark_if_stale(&mut response, freshness);
         Ok::<_, ApiError>(response)

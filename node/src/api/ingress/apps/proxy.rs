@@ -177,6 +177,7 @@ fn head(incoming: &Incoming<'_>, target: &Target, content: Content) -> Bytes {
             request_id: &incoming.transaction.0,
         },
         replaced: &replaced,
+        withheld: incoming.withheld,
         withholds_authorization: gate::withholds_authorization(incoming),
     };
     head.encode()

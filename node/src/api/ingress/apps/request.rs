@@ -97,6 +97,8 @@ pub(super) struct Head<'a> {
     pub forwarded: ForwardedHeaders<'a>,
     /// Headers that replace the client's and the node's. The first of a name counts.
     pub replaced: &'a [(&'a str, &'a str)],
+    /// The client's headers that were meant for the gateway.
+    pub withheld: &'a [&'a str],
     /// Whether the client's `Authorization` was meant for the node.
     pub withholds_authorization: bool,
 }
@@ -128,7 +130,7 @@ impl Head<'_> {
             let name = header.as_str();
             let is_allowed = !is_reserved(name) || is_trusted(name);
             let is_option = options.clone().any(|line| http1::has_token(line.as_bytes(), name));
-            let is_withheld = self.withholds_authorization && name == "authorization";
+            let is_withheld = self.withholds_authorization && name == "authorization" || self.withheld.contains(&name);
             if !is_allowed || is_option || is_withheld || has_name(self.replaced, name) {
                 continue;
             }
@@ -199,6 +201,7 @@ mod tests {
                 request_id: "id",
             },
             replaced,
+            withheld: &[],
             withholds_authorization: false,
         };
         let head = String::from_utf8(head.encode().into()).unwrap();

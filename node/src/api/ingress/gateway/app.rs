@@ -8,7 +8,10 @@ use whisp_gateway::{
 };
 use whisp_invoke::apps::AppCaller;
 
-use super::call::{GatewayCall, rejection};
+use super::{
+    call::{GatewayCall, rejection},
+    without_keys::WithoutKeys,
+};
 use crate::api::{
     ingress::apps::{self, Entrance, Incoming},
     request::body::Body,
@@ -42,7 +45,8 @@ impl GatewayCall<'_> {
         }
         let mut target: String = utf8_percent_encode(backend.path.trim_end_matches('/'), OUTSIDE_TARGET).collect();
         target.push_str(if below.is_empty() { "/" } else { below });
-        target.extend(request.uri().query().into_iter().flat_map(|query| ["?", query]));
+        let without_keys = WithoutKeys::of(request, &api.definition.policy);
+        let target = without_keys.target(target);
 
         let whole = request.uri().path();
         let prefix =
@@ -52,8 +56,9 @@ impl GatewayCall<'_> {
         let configured = backend.headers.iter().map(|(name, value)| (&**name, &**value));
         let headers: Vec<_> = verified.chain(configured).chain(prefix.map(|it| ("x-forwarded-prefix", it))).collect();
         let (state, transaction, action) = (self.state, self.transaction, &backend.action);
-        let caller = &AppCaller::Anonymous;
-        let incoming = Incoming { request, state, transaction, action, target: &target, headers: &headers, caller };
+        let (caller, withheld) = (&AppCaller::Anonymous, &without_keys.withheld);
+        let incoming =
+            Incoming { request, state, transaction, action, target: &target, headers: &headers, withheld, caller };
         Ok(apps::serve(&incoming, Entrance::Gateway, body).await)
     }
 }

@@ -16,7 +16,7 @@ use whisp_gateway::{
     policy::{Admitted, Credentials, Policies, Rejection},
 };
 
-use super::{authority, cors, record::Record, scheme};
+use super::{authority, cors, record::Record, scheme, without_keys::WithoutKeys};
 use crate::api::{
     ApiState,
     ingress::{
@@ -126,8 +126,8 @@ impl GatewayCall<'_> {
         let (client, scheme) = (client_address(request).to_string(), scheme(request));
         let authority = authority(request).unwrap_or_default();
         let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
-        let target = request.uri().path_and_query().map_or("", |target| target.as_str());
-        let url = [scheme, "://", authority, target].concat();
+        let without_keys = WithoutKeys::of(request, &api.definition.policy);
+        let url = without_keys.target([scheme, "://", authority, request.uri().path()].concat());
         let forwarding = [
             ("x-forwarded-for", client.as_str()),
             ("x-forwarded-host", authority),
@@ -144,7 +144,9 @@ impl GatewayCall<'_> {
         let vouched = verified.chain(configured).filter(|(name, _)| !(is_foreign && is_identity(name)));
         let headers: Vec<_> = vouched.chain(forwarding).collect();
         let protects_parameters = operation.protects_parameters;
-        let forwarded = Forwarded { backend, is_foreign, protects_parameters, path, headers: &headers };
+        let (query, withheld) = (without_keys.query.as_deref().unwrap_or_default(), &without_keys.withheld);
+        let forwarded =
+            Forwarded { backend, is_foreign, protects_parameters, path, query, headers: &headers, withheld };
         web::forward(request, &forwarded, body, self.state, self.transaction, self.received_ms).await
     }
 }

@@ -4,6 +4,7 @@
 //!
 //! - `call`: a call of an API, from routing to the web action. `app`: its end, if the operation leads to an app.
 //! - `cors`, `record`: its CORS headers, and its entry in usage and the response log.
+//! - `without_keys`: the request as its target gets it.
 //! - `management`: OpenWhisk's `createApi`, `getApi` and `deleteApi`.
 
 mod app;
@@ -11,6 +12,7 @@ mod call;
 mod cors;
 mod management;
 mod record;
+mod without_keys;
 
 use std::borrow::Cow;
 

@@ -14,8 +14,11 @@ pub struct Forwarded<'a> {
     pub protects_parameters: bool,
     /// The value of `__ow_path`.
     pub path: &'a str,
+    pub query: &'a str,
     /// Headers that replace the caller's, by lower-case name. The first of a name counts.
     pub headers: &'a [(&'a str, &'a str)],
+    /// The caller's headers that were meant for the gateway, by lower-case name.
+    pub withheld: &'a [&'a str],
 }
 
 impl<'a> Forwarded<'a> {
@@ -35,8 +38,8 @@ impl<'a> Forwarded<'a> {
     }
 
     /// Whether the caller's header `name` is withheld from the action.
-    pub(super) fn replaces(&self, name: &str) -> bool {
-        has_name(self.headers, name)
+    pub(super) fn withholds(&self, name: &str) -> bool {
+        has_name(self.headers, name) || self.withheld.contains(&name)
     }
 
     /// The headers for `__ow_headers`. The secret is left out: an action that echoes its input would publish it.

@@ -129,7 +129,7 @@ impl Input<'_> {
                 _ if self.withholds_key && name == "authorization" => {}
                 // Viewers must not learn the token from a function that logs its arguments.
                 _ if name == SECRET_HEADER => {}
-                _ if self.forwarded.is_some_and(|forwarded| forwarded.replaces(name)) => {}
+                _ if self.forwarded.is_some_and(|forwarded| forwarded.withholds(name)) => {}
                 _ if self.claims_address(name) => {}
                 Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
                 _ => headers.string(name, self.original_condition(name, &value).as_deref().unwrap_or(&value)),

@@ -242,7 +242,7 @@ impl WebCall<'_> {
             method: self.method(),
             forwarded: self.forwarded,
             path: url.rest,
-            query: if is_admitted { self.request.query_string() } else { "" },
+            query: if is_admitted { self.forwarded.map_or(self.request.query_string(), |it| it.query) } else { "" },
             caller: caller.as_deref(),
             withholds_key,
             content: &content,

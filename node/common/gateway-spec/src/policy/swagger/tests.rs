@@ -69,11 +69,11 @@ fn the_serverless_frameworks_policies_mean_what_they_do_in_openwhisk() {
         (alternatives(&alone, "/plain"), rates(&alone, "/plain")),
         (vec!["Id".to_owned()], vec![(100, 60, true)])
     );
-    assert!(alone.is_secret_header("id"));
+    assert!(alone.is_key_header("id"));
 
     let both = parsed(json!({ "securityDefinitions": { "client_id": id, "client_secret": secret } }), json!({}));
     assert_eq!(alternatives(&both, "/plain"), ["Id+Secret"]);
-    assert!(both.is_secret_header("secret") && !both.is_secret_header("accept"));
+    assert!(both.is_key_header("secret") && !both.is_key_header("accept"));
     assert_eq!(rates(&parsed(json!({ "x-gateway-rate-limit": rate }), json!({})), "/plain"), [(100, 60, false)]);
 }
 
@@ -98,7 +98,7 @@ fn an_operations_security_replaces_the_apis_and_its_limits_add_to_the_apis() {
     assert_eq!(rates(&policy, "/own"), [(2, 5, true), (9, 86_400, false), (9, 86_400, false)]);
     let ids = |path| policy.operation(path, "get").limits.iter().map(|limit| limit.id).collect::<Vec<_>>();
     assert!(ids("/own")[1] != ids("/plain")[0] && ids("/own")[2] == ids("/plain")[0]);
-    assert!(policy.is_secret_parameter("key") && !policy.is_secret_header("key"));
+    assert!(policy.is_key_parameter("key") && !policy.is_key_header("key"));
     assert!(alternatives(&parsed(fields, json!({ "security": [] })), "/own").is_empty());
 }
 

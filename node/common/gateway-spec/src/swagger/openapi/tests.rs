@@ -105,7 +105,7 @@ fn a_document_becomes_swagger_2() {
     assert_eq!(swagger, expected);
     assert_eq!(import::normalize(swagger.clone()), Ok(expected));
     let definition = import::prepare(&mut swagger, &EntityName::new("me").unwrap(), "").unwrap();
-    assert!(definition.cors == Cors::AnyOrigin { credentials: true } && definition.policy.is_secret_parameter("k"));
+    assert!(definition.cors == Cors::AnyOrigin { credentials: true } && definition.policy.is_key_parameter("k"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// Begins every secret, so that scanners can recognize one.
-const PREFIX: &str = "whisp_";
+pub const KEY_PREFIX: &str = "whisp_";
 const ID_DIGITS: usize = 16;
 
 /// The public part of a key, shown as 16 hexadecimal digits. It is also the client id.
@@ -71,12 +71,12 @@ impl Sharing {
 impl KeyId {
     /// A new secret: the prefix, this id and 192 random bits.
     pub(super) fn new_secret(self) -> String {
-        format!("{PREFIX}{self}{}", hex::encode(rand::random::<[u8; 24]>()))
+        format!("{KEY_PREFIX}{self}{}", hex::encode(rand::random::<[u8; 24]>()))
     }
 
     /// The id that `secret` claims to belong to.
     pub(super) fn in_secret(secret: &str) -> Option<Self> {
-        secret.strip_prefix(PREFIX)?.get(..ID_DIGITS)?.parse().ok()
+        secret.strip_prefix(KEY_PREFIX)?.get(..ID_DIGITS)?.parse().ok()
     }
 }
 
