@@ -7,6 +7,8 @@ const NODEJS: &str = "async function main({ how }) {
     if (how === 'error') throw error;
     if (how === 'serialized') throw Object.assign(error, { toJSON: () => ({ statusCode: 404, body: 'hunter2' }) });
     if (how === 'object') throw { body: 'hunter2' };
+    if (how === 'success') throw { statusCode: 200, body: 'hunter2' };
+    if (how === 'client') throw { statusCode: 403, request: { token: 'hunter2' } };
     if (how === 'nothing') throw undefined;
     if (how === 'text') throw 'hunter2';
     if (how === 'stream') return { body: (function* () { throw error; })() };
@@ -57,7 +59,7 @@ fn an_exception_is_a_failure_that_shows_nothing_and_a_returned_error_keeps_its_a
     };
 
     for extension in ["", ".json", ".html", ".svg", ".text"] {
-        for how in ["error", "serialized", "object", "nothing", "stream"] {
+        for how in ["error", "serialized", "object", "success", "client", "nothing", "stream"] {
             assert_hidden(&format!("js{extension}?how={how}"), 500);
         }
         // OpenWhisk itself withholds a text from these two.

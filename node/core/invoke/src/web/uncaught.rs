@@ -18,6 +18,7 @@ const ANNOTATION: &str = "uncaughtError";
 const AMBIGUOUS_KINDS: [&str; 5] = ["nodejs", "python", "swift", "rust", "blackbox"];
 /// The headline of the cause that the Node.js launcher gives to a rejection with anything but an `Error`.
 const REJECTED_VALUE: &str = "Rejected with";
+const RESPONSE_MEMBERS: [&str; 4] = ["statusCode", "headers", "body", "message"];
 /// A flow compares this much of two errors.
 const COMPARED_BYTES: usize = 1000;
 
@@ -39,9 +40,8 @@ pub(crate) fn mark_run(record: &mut Activation, kind: &str, origin: ErrorOrigin,
 fn is_exception(error: &str, kind: &str, origin: ErrorOrigin, cause: Option<&str>) -> bool {
     match origin {
         ErrorOrigin::Returned => false,
-        // Rejecting with a plain `{statusCode}` is how OpenWhisk's manual sends an error response.
         ErrorOrigin::Thrown => {
-            member(error, "statusCode").is_none() || cause.is_some_and(|it| error_cause::headline(it) != REJECTED_VALUE)
+            !is_response(error) || cause.is_some_and(|it| error_cause::headline(it) != REJECTED_VALUE)
         }
         // These images send a text, or `{}` for an empty rejection. An `Error` is recognized by its stack.
         ErrorOrigin::Unknown => {
@@ -49,6 +49,14 @@ fn is_exception(error: &str, kind: &str, origin: ErrorOrigin, cause: Option<&str
             !has_members && AMBIGUOUS_KINDS.iter().any(|family| kind.starts_with(family))
         }
     }
+}
+
+/// Whether a rejected value is an error response, as OpenWhisk's manual sends one. The errors of HTTP clients also have a
+/// `statusCode`, but beside the request or the response that they describe.
+fn is_response(error: &str) -> bool {
+    let Ok(members) = Members::parse(error) else { return false };
+    let status = members.get("statusCode").and_then(|status| status.get().trim_matches('"').parse::<u16>().ok());
+    status.is_some_and(|status| status >= 300) && members.iter().all(|(name, _)| RESPONSE_MEMBERS.contains(&name))
 }
 
 /// The exceptions in the steps of a web call. A conductor gets each as its input, and may end its composition with it.
@@ -107,6 +115,9 @@ mod tests {
             (r#"{"body":"no"}"#, "nodejs:20", Thrown, Some("Rejected with: no"), true),
             (response, "nodejs:20", Thrown, Some("Rejected with: { statusCode: 404 }"), false),
             (response, "nodejs:20", Thrown, Some("HttpError: no"), true),
+            (r#"{"statusCode":"302","headers":{}}"#, "nodejs:20", Thrown, Some("Rejected with: no"), false),
+            (r#"{"statusCode":200,"body":"no"}"#, "nodejs:20", Thrown, Some("Rejected with: no"), true),
+            (r#"{"statusCode":403,"request":{}}"#, "nodejs:20", Thrown, Some("Rejected with: no"), true),
             (r#""no""#, "python:3", Unknown, None, true),
             ("{}", "nodejs:20", Unknown, None, true),
             ("[1]", "blackbox", Unknown, None, true),
