@@ -53,6 +53,9 @@ fn only_a_deployer_sets_a_variable_and_only_for_its_own_call() {
         assert_eq!(result, json!({ "url": "ours", "to": "ada" }));
     }
     assert_eq!(fire(&invoker, "staging", &json!({}))["url"], "staging");
+    owner.put_rule("on-staging", "staging", "flow");
+    assert_eq!(fire(&invoker, "staging", &json!({}))["url"], "staging");
+    assert!(fire(&invoker, "staging", &theirs)["error"].is_string());
     for result in results(&deployer, &theirs) {
         assert_eq!(result["url"], "theirs");
     }

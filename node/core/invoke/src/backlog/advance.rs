@@ -105,7 +105,8 @@ impl Backlog {
         let (entities, work) = (&self.context.entities, &job.work);
         let (transition, blocking) = match &job.flow {
             None => {
-                let of_fire = |parameters| OutsideNames::of_fire(&work.arguments, parameters, Lineage::sender(work));
+                let of_fire =
+                    |parameters| OutsideNames::of_fired_flow(&work.arguments, parameters, Lineage::sender(work));
                 let outside = job.trigger_parameters.as_ref().map(of_fire).unwrap_or_default();
                 (flow::begin(entities, work, action, outside, Mode::Accepted(policy)).await, false)
             }

@@ -19,12 +19,16 @@ use crate::{call_chain::Sender, lineage::Lineage, web::CONTEXT_ARGUMENTS};
 /// Holds the number of a step and its names in the innermost frame while that step is current. The number is needed
 /// because a node of release 0.4.0 passes the annotation on to later steps.
 pub(super) const ANNOTATION: &str = "outsideNames";
+/// Holds the names that a trigger has given to the first step, while that step is current.
+const TRIGGER_ANNOTATION: &str = "triggerNames";
 
 /// The names that a sender without a key has chosen. Empty for a caller with a key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutsideNames {
     names: BTreeSet<String>,
     protects_parameters: bool,
+    /// The names that no sender has chosen, because they have the value of the trigger's parameter.
+    of_trigger: BTreeSet<String>,
 }
 
 impl OutsideNames {
@@ -44,17 +48,28 @@ impl OutsideNames {
         let sent =
             members.iter().flat_map(Members::iter).filter(|(name, value)| stored.get(name) != Some(&value.get()));
         let names = sent.map(|(name, _)| name).filter(|name| !CONTEXT_ARGUMENTS.contains(name));
-        Self { names: names.map(str::to_owned).collect(), protects_parameters: sender == Sender::Restricted }
+        let protects_parameters = sender == Sender::Restricted;
+        Self { names: names.map(str::to_owned).collect(), protects_parameters, ..Self::default() }
+    }
+
+    /// Like [`Self::of_fire`], for a rule that begins a flow, whose steps do not have the trigger's `parameters`.
+    pub fn of_fired_flow(input: &str, parameters: &RawJson, sender: Sender) -> Self {
+        let sent = Self::of_fire(input, parameters, Sender::Outsider).names;
+        let members = Members::parse(parameters.as_str());
+        let kept = members.iter().flat_map(Members::iter).map(|(name, _)| name).filter(|name| !sent.contains(*name));
+        Self { of_trigger: kept.map(str::to_owned).collect(), ..Self::of_fire(input, parameters, sender) }
     }
 
     /// The names of `work`, the current step of `flow`.
     pub fn of_step(work: &AcceptedWork, flow: &Flow) -> Self {
         let saved = flow.top.record.annotations.get(ANNOTATION);
+        let of_trigger = flow.top.record.annotations.get(TRIGGER_ANNOTATION).filter(|_| flow.steps == 1);
+        let of_trigger = of_trigger.and_then(|saved| saved.read().ok()).unwrap_or_default();
         match saved.and_then(|saved| saved.read::<(u32, BTreeSet<String>)>().ok()) {
             Some((step, names)) if step == flow.steps => {
-                Self { names, protects_parameters: Lineage::sender(work) == Sender::Restricted }
+                Self { names, protects_parameters: Lineage::sender(work) == Sender::Restricted, of_trigger }
             }
-            _ => Self::default(),
+            _ => Self { of_trigger, ..Self::default() },
         }
     }
 
@@ -62,6 +77,7 @@ impl OutsideNames {
     pub(super) fn take(work: &AcceptedWork, flow: &mut Flow) -> Self {
         let names = Self::of_step(work, flow);
         flow.top.record.annotations.remove(ANNOTATION);
+        flow.top.record.annotations.remove(TRIGGER_ANNOTATION);
         names
     }
 
@@ -70,6 +86,14 @@ impl OutsideNames {
         if !self.is_empty() {
             flow.top.record.annotations.set(ANNOTATION, json!([flow.steps, self.names]));
         }
+        if flow.steps == 1 && !self.of_trigger.is_empty() {
+            flow.top.record.annotations.set(TRIGGER_ANNOTATION, json!(self.of_trigger));
+        }
+    }
+
+    /// Whether the value of `name` is the trigger's.
+    pub fn is_of_trigger(&self, name: &str) -> bool {
+        self.of_trigger.contains(name)
     }
 
     /// The names that still count once a component has run.

@@ -46,6 +46,10 @@ pub(super) fn check_invoker(job: &Job, action: &ResolvedAction) -> Result<(), &'
             !OutsideNames::of_fire(unmerged.own_arguments(&job.work), parameters, Sender::Outsider)
                 .override_action(action)
         }
+        (Some(flow), ..) => {
+            let names = OutsideNames::of_step(&job.work, flow);
+            job.work.init_env.iter().all(|(name, _)| names.is_of_trigger(name))
+        }
         _ => false,
     };
     if job.work.init_env.is_empty() || are_set_by_trigger() { Ok(()) } else { Err(INVOKER_SETS_VARIABLE) }
