@@ -47,6 +47,9 @@ pub struct Call {
     request: HttpRequest,
 }
 
+/// Holds the credential for a closed app that uses `Authorization` itself.
+pub const APP_KEY_HEADER: &str = "x-whisp-key";
+
 /// `X-OW-EXTRA-LOGGING: on`
 pub fn extra_logging(request: &HttpRequest) -> bool {
     request.headers().get("x-ow-extra-logging").is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"on"))
@@ -61,12 +64,13 @@ pub fn headers_of_fire(headers: &HeaderMap) -> RawJson {
     object.into_json()
 }
 
-/// Each header once, with its lower-case name and its last value. Invalid UTF-8 becomes U+FFFD. If the request is
-/// traced, `traceparent` names its span.
+/// Each header but [`APP_KEY_HEADER`] once, with its lower-case name and its last value. Invalid UTF-8 becomes U+FFFD.
+/// If the request is traced, `traceparent` names its span.
 pub fn header_members(headers: &HeaderMap) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
     let traceparent = current_trace().map(|context| (TRACEPARENT, Cow::Owned(context.to_string())));
     let is_traced = traceparent.is_some();
-    let received = headers.keys().filter(move |name| !is_traced || name.as_str() != TRACEPARENT).filter_map(|name| {
+    let is_passed = move |name: &str| name != APP_KEY_HEADER && (!is_traced || name != TRACEPARENT);
+    let received = headers.keys().filter(move |name| is_passed(name.as_str())).filter_map(|name| {
         let value = headers.get_all(name).last()?;
         Some((name.as_str(), String::from_utf8_lossy(value.as_bytes())))
     });
@@ -454,6 +458,7 @@ mod tests {
             .append_header(("x-twice", "\"second\""))
             .append_header(("Authorization", "Basic a"))
             .append_header(("Cookie", "a=b"))
+            .append_header(("X-Whisp-Key", "a:b"))
             .append_header(("X-Latin", &b"\xe4"[..]))
             .to_http_request();
         let headers: serde_json::Value = headers_of_fire(request.headers()).read().unwrap();

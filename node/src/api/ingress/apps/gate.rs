@@ -19,12 +19,11 @@ use whisp_invoke::apps::AppCaller;
 
 use super::{Incoming, cookies, redirect, sign_in};
 use crate::api::{
-    request::{container_tokens::bearer, error::ApiError},
+    request::{container_tokens::bearer, error::ApiError, extract::APP_KEY_HEADER},
     transport::proxies::client_address,
 };
 
-/// Holds the credential if the app uses `Authorization` itself.
-pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static("x-whisp-key");
+pub(super) const KEY_HEADER: HeaderName = HeaderName::from_static(APP_KEY_HEADER);
 /// Begins the paths of a team app that belong to the sign-in.
 const SIGN_IN_PATHS: &str = "/.whisp/";
 
