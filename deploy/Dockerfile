@@ -34,6 +34,7 @@ USER 10001:10001
 VOLUME /var/lib/whisp
 # The API, the dashboard (with WHISP_DASHBOARD_ADDR) and cluster traffic (with WHISP_CLUSTER_ADDR).
 EXPOSE 3233 3280 7233 7233/udp
-HEALTHCHECK --interval=5s --timeout=10s --start-period=2m CMD ["whisp", "status"]
+# With --json, a node that has started is healthy. A restart would not mend an error of its cluster.
+HEALTHCHECK --interval=5s --timeout=10s --start-period=2m CMD ["whisp", "status", "--json"]
 ENTRYPOINT ["tini", "--", "whisp"]
 CMD ["start"]

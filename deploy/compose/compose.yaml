@@ -18,7 +18,7 @@ x-node: &node
   # Longer than drain_timeout, so that running activations finish.
   stop_grace_period: 6m
   healthcheck:
-    test: [CMD, whisp, status]
+    test: [CMD, whisp, status, --json]
     interval: 5s
     timeout: 10s
     start_period: 2m

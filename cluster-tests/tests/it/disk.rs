@@ -135,7 +135,9 @@ fn full_and_whole_again(node: &mut TestNode) {
     wait::until(SOON, "a record to be dropped", || node.metric("node_records_dropped_total") > 0.0);
     // Whoever runs the node sees why, and can block a key.
     assert_eq!(node.metric("node_disk_short"), 1.0);
-    assert!(node.command(&["status"]).contains("its disk is almost full"));
+    let status = node.try_command(&["status"]);
+    assert_eq!(status.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&status.stdout).contains("its disk is almost full"));
     node.command(&["user", "block", "tester"]);
     assert_eq!(api.get("/actions/echo").status, 401);
     node.command(&["user", "unblock", "tester"]);

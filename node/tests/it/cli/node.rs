@@ -40,7 +40,7 @@ impl Node {
 
     /// Waits until the node answers.
     pub fn ready(mut self) -> Self {
-        let is_ready = || ask(self.data.path(), &["status"]).status.success();
+        let is_ready = || ask(self.data.path(), &["status", "--json"]).status.success();
         self.process.wait_until_ready(is_ready).unwrap_or_else(|error| panic!("{error}"));
         self
     }
