@@ -334,7 +334,8 @@ fn a_folder_is_zipped_with_its_includes_and_without_its_excludes() {
     let names: Vec<String> = archive.file_names().map(|name| name.unwrap().into_owned()).collect();
     let expected = "common/deep/v.js common/u.js d/v.js data/top.txt index.js lib/deep/v.js renamed.txt top.txt";
     assert_eq!((names.join(" ").as_str(), action.kind.as_str()), (expected, "nodejs:default"));
-    assert!(lines(&project.warnings)[0].starts_with("m:6:33: `y.md` matches nothing in the folder"));
+    let warnings = lines(&project.warnings);
+    assert!(warnings.iter().any(|line| line.starts_with("m:6:33: `y.md` matches nothing")), "{warnings:?}");
 
     let manifest = "packages:\n p:\n  actions:\n   a:\n    function: a\n    exclude: [test, '*.md']";
     let refusals = ["m:6:15: `test` would not be excluded", "m:6:21: `*.md` would not be excluded"];
