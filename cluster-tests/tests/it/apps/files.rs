@@ -136,6 +136,19 @@ fn a_site_that_asks_for_a_login_is_never_public() {
 }
 
 #[test]
+fn a_site_is_not_deployed_without_a_rule_that_hides_files() {
+    let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
+    let user = ClientCommand::new(&node);
+    user.write("site/index.html", "draft");
+    user.write("site/_redirects", "index.html /404.html 404!\n");
+    for flags in [&[][..], &["--build", "mkdir out && cp index.html _* out", "--static", "out"]] {
+        let run = user.run(&[&["app", "deploy", "site", "site"], flags].concat());
+        assert!(run.code != 0 && run.stderr.contains("_redirects:1: "), "{run:#?}");
+        node.api().get("/actions/site").expect(404);
+    }
+}
+
+#[test]
 fn a_site_publishes_a_dump_only_by_its_name() {
     let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
     let user = ClientCommand::new(&node);

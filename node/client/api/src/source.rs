@@ -7,6 +7,7 @@ pub mod filter;
 mod git_index;
 #[doc(hidden)]
 pub mod native;
+pub mod packed;
 #[doc(hidden)]
 pub mod private;
 #[doc(hidden)]

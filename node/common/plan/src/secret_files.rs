@@ -2,8 +2,12 @@
 //!
 //! A file is given by its path in the project, and by a [`Head`] that is called only if the name does not decide.
 
+mod content;
+mod server_files;
+
 use glob::Pattern;
 
+pub use self::content::{is_page, is_program_with_credentials};
 use crate::{paths::file_name, text};
 
 /// The file at the top of a folder that lists, in `.gitignore` syntax, what to leave out and what to send on purpose.
@@ -39,6 +43,7 @@ const CREDENTIALS: &[&str] = &[
     "kubeconfig",
     "local.settings.json",
     "serverless-state.json",
+    "whisp-data",
 ];
 /// In a dotfile or below a dot directory, these words in a name mark a secret.
 const SECRET_WORDS: [&str; 7] = ["secret", "secrets", "credentials", "token", "password", "apikey", "key"];
@@ -58,7 +63,19 @@ pub type Head<'a> = &'a dyn Fn(u64) -> Option<Vec<u8>>;
 
 /// Whether the file or directory `name` holds keys or credentials. Certificates and public keys are not secret.
 pub fn is_secret(name: &str, head: Head<'_>) -> bool {
-    has_secret_name(name) || is_private_key(name, head) || has_credentials(name, head)
+    let is_named = |name: &str| has_secret_name(name) || is_private_key(name, head) || has_credentials(name, head);
+    is_named(name) || original(name).is_some_and(is_named) || content::is_credential(name, head)
+}
+
+/// Whether a site must not publish `name`: a secret, a dump, or a server's file that may show its passwords.
+pub fn is_private(name: &str, head: Head<'_>) -> bool {
+    is_secret(name, head) || is_dump(name, head) || server_files::is_server_file(name, head)
+}
+
+/// The name of the file of which `name` is an editor's or an administrator's copy.
+fn original(name: &str) -> Option<&str> {
+    let suffix = pattern!(r"(?i)(?:[._-](?:bak|backup|copy|old|orig|save|sw[op]|tmp)(?:[._-]?\d+)?|~|#)+$");
+    suffix.find(name).map(|suffix| &name[..suffix.start()])
 }
 
 /// The part of [`is_secret`] that needs no content.
@@ -78,7 +95,10 @@ pub fn is_dump(name: &str, head: Head<'_>) -> bool {
                    |(?:db|sqlite3?)-(?:wal|shm|journal) )
               (?:\.(?:gz|br|bz2|xz|zst|zip|tar|tgz|7z|old|\d+))*$"
     );
-    dump.is_match(&base) || extension(&base) == "db" && head(16).is_some_and(|magic| magic == b"SQLite format 3\0")
+    let packed = pattern!(r"(?:^|[._-])(?:backups?|dump)(?:[._-]?\d{4}[\dtz._-]*)?\.(?:zip|tar|tgz|7z|rar)(?:\.\w+)?$");
+    dump.is_match(&base)
+        || packed.is_match(&base)
+        || extension(&base) == "db" && head(16).is_some_and(|magic| magic == b"SQLite format 3\0")
 }
 
 /// Whether `name` is a dotfile or below a dot directory.
@@ -235,6 +255,98 @@ mod tests {
             assert_eq!(is_secret(name, &|_| Some(text.into())), expected, "{name}");
         }
         assert!(!is_secret("internal/secrets", &|_| None), "a directory of source code");
+    }
+
+    #[test]
+    fn credentials_are_recognized_under_any_name() {
+        let (hex, token) = ("a1".repeat(32), "token = '0123456789abcdef'");
+        for text in [
+            &format!("# public key: age1x\nAGE-SECRET-KEY-1{}\n", "Q".repeat(58)),
+            &format!("ok: created key\nwhisp_{hex}"),
+            &format!("ci 11111111-71f6-4ed5-8c54-816aa4f8c502:{hex}"),
+            &format!("{}\nwhisp-admin.ci.{hex}", "notes\n".repeat(20_000)),
+            &format!("whisp-data-key-1 {hex}\n"),
+            &format!("dev = false\n[cluster]\r\njoin = ['a']\r\n\r\n{token}"),
+            &format!("[cluster]\n{token}"),
+            &format!("cluster.{token}"),
+            &format!("whisp start --join a:1 --token {hex}"),
+            &format!("[parameter_storage.keys]\naes-256 = '{hex}'"),
+            "[backups.s3]\nsecret_access_key = 'word'",
+            "[[sso.providers]]\ndashboard = { client_id = 'a', client_secret = 'word' }",
+            "whisp-backup\x08\0\0\0",
+            "# live\nHOST=db\nDB_PASSWORD=word",
+        ] {
+            for name in ["nightly", "key.txt", "a/whisp.toml", "data.key", "notes.log", "a.png", "run.sh", "a.txt~"] {
+                assert!(is_secret(name, &head_of(text)), "{name}: {text:.80}");
+            }
+        }
+        assert!(is_secret("notes.md", &head_of(&format!("Use whisp-admin.ci.{hex}"))));
+        assert!(is_secret("env.txt", &head_of("db_password=word")));
+        assert!(["prod.env.save", "secrets.json~", "a.p12.orig"].iter().all(|name| is_secret(name, &head_of(""))));
+    }
+
+    #[test]
+    fn what_a_program_needs_is_no_secret() {
+        let guest =
+            "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
+        for (name, text) in [
+            ("README.md", guest),
+            ("page.js", &format!("const key = 'whisp_{}'", "a1".repeat(32))),
+            ("settings.py", "SECRET_KEY = 'word'"),
+            ("config/database.yml", "password: word"),
+            ("gradle.properties", "password=word"),
+            ("whisp.toml", "[cluster]\n# token = 'a'\n[other]\ntoken = 'b'"),
+            ("env.txt", "DB_PASSWORD=\nTOKEN=$TOKEN\nAUTH=true\nKEY_SIZE=2048\nDB=pg://a:${WORD}@db"),
+            ("env.example.txt", "DB_PASSWORD=word"),
+            ("requirements.txt", "flask==3\ndjango_auth==1"),
+            ("nightly", "age-encryption.org/v1"),
+            ("notes", "whisp-backup is the name of the job"),
+        ] {
+            assert!(!is_secret(name, &head_of(text)), "{name}: {text}");
+        }
+    }
+
+    #[test]
+    fn little_is_read_of_a_file_that_is_not_text() {
+        let read = std::cell::Cell::new(0);
+        let head = |limit| {
+            read.set(read.get() + limit);
+            Some(vec![0; 512])
+        };
+        assert!(!is_private("film.mp4", &head));
+        assert_eq!(read.get(), 512);
+    }
+
+    #[test]
+    fn a_site_does_not_publish_a_servers_passwords() {
+        for (name, text, expected) in [
+            ("wp-config.php.save", "", true),
+            ("index.php~", "", true),
+            ("#app.py#", "", true),
+            ("a/web.config.old.2", "", true),
+            ("wp-config.php", "define( 'DB_PASSWORD', 'word' );", true),
+            ("settings.py", "DATABASES = {'PASSWORD': 'word'}", true),
+            ("docker-compose.yml", "environment:\n  POSTGRES_PASSWORD: word", true),
+            ("compose.prod.yaml", "environment:\n  - MYSQL_ROOT_PASSWORD=word", true),
+            ("config/database.yml", "production:\n  password: \"word\"", true),
+            ("appsettings.json", r#"{"url": "postgres://a:word@db/a"}"#, true),
+            ("site-backup-2027-01-09.tar.xz", "", true),
+            ("docker-compose.yml", "POSTGRES_PASSWORD: ${WORD}", false),
+            ("config/database.yml", "password: <%= ENV['WORD'] %>\n# password: word\npassword:\nhost: db", false),
+            ("config.json", r#"{"fields": ["password", "name"], "showPassword": true, "password": "Password"}"#, false),
+            ("settings.py", "PASSWORD = os.environ['WORD']", false),
+            ("locales/de/settings.json", r#"{"password": "Passwort"}"#, false),
+            ("openapi.yaml", "password: word", false),
+            ("level1.save", "", false),
+            ("press-kit.zip", "", false),
+            ("backup-tool-1.2.zip", "", false),
+        ] {
+            assert_eq!(is_private(name, &head_of(text)), expected, "{name}: {text}");
+        }
+    }
+
+    fn head_of(text: &str) -> impl Fn(u64) -> Option<Vec<u8>> {
+        move |limit| Some(text.bytes().take(usize::try_from(limit).unwrap()).collect())
     }
 
     #[test]

@@ -6,7 +6,8 @@ use percent_encoding::{AsciiSet, CONTROLS};
 
 use crate::{
     cookies::is_reserved_cookie,
-    lines::{LineProblem, RuleFile, check_text},
+    essential::is_essential_header,
+    lines::{LineProblem, Problems, RuleFile, check_text},
     pattern::expand,
     request_url::{RequestUrl, split_origin},
     table::{RuleSource, RuleTable},
@@ -104,10 +105,10 @@ impl HeaderRules {
         Some(headers.into_iter().map(change).collect())
     }
 
-    pub(crate) fn parse(file: &RuleFile) -> (Self, Vec<String>) {
+    pub(crate) fn parse(file: &RuleFile) -> (Self, Problems) {
         let mut parser = HeaderParser { table: RuleTable::new(), open_source: None };
-        let warnings = file.parse(|line| parser.parse_line(line));
-        (Self(parser.table), warnings)
+        let problems = file.parse(is_essential_header, |line| parser.parse_line(line));
+        (Self(parser.table), problems)
     }
 }
 

@@ -1,12 +1,14 @@
 //! The `_redirects` and `_headers` files of a static site, in the formats of Netlify and Cloudflare Pages.
 //!
-//! Parsing never fails: a line that cannot be applied is skipped and gets a warning. The client and the node use the
-//! same parser, so a deployment names exactly the rules that the node skips. All of this crate is internal to Whisp.
+//! Parsing never fails: a line that cannot be applied is skipped and gets a warning, and an essential one stops
+//! new deployments. The client and the node use the same parser, so a deployment names exactly the rules that the node
+//! skips. All of this crate is internal to Whisp.
 //!
 //! | File | Job |
 //! | --- | --- |
 //! | `redirects.rs`, `headers.rs` | the two formats |
 //! | `cookies.rs` | the cookies that only the node sets |
+//! | `essential.rs` | the rules that a site must not be deployed without |
 //! | `lines.rs` | decodes a file, and collects warnings about its lines |
 //! | `table.rs` | finds the rules for a URL |
 //! | `pattern.rs` | splats and placeholders |
@@ -14,6 +16,7 @@
 #![doc(hidden)]
 
 mod cookies;
+mod essential;
 mod headers;
 mod lines;
 mod pattern;
@@ -23,8 +26,10 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use self::lines::Problems;
 pub use self::{
     cookies::is_reserved_cookie,
+    essential::{is_essential_header, is_essential_redirect},
     headers::{HeaderChange, HeaderRules},
     lines::READ_LIMIT,
     redirects::{RedirectRules, RuleAction, Shadowing},
@@ -39,6 +44,8 @@ pub struct SiteRules {
     pub headers: HeaderRules,
     /// Each begins with a file's name, and most with a line number too.
     pub warnings: Vec<String>,
+    /// Why a new version must not have these rules: visitors would get what a skipped line keeps from them.
+    pub refusal: Option<String>,
     /// An estimate of the memory that the rules take.
     pub memory_bytes: u64,
 }
@@ -53,10 +60,19 @@ impl SiteRules {
         };
         let open = |name| lines::RuleFile::new(name, read(name).unwrap_or_default());
         let (redirects_file, headers_file) = (open(REDIRECTS_FILE), open(HEADERS_FILE));
-        let (redirects, mut warnings) = RedirectRules::parse(&redirects_file, &has_page);
-        let (headers, header_warnings) = HeaderRules::parse(&headers_file);
-        warnings.extend(header_warnings);
-        Self { redirects, headers, warnings, memory_bytes: redirects_file.memory_bytes() + headers_file.memory_bytes() }
+        let (redirects, Problems { mut warnings, essential }) = RedirectRules::parse(&redirects_file, &has_page);
+        let (headers, header_problems) = HeaderRules::parse(&headers_file);
+        warnings.extend(header_problems.warnings);
+        let refusal = essential.or(header_problems.essential).map(|problem| {
+            format!("{problem}. Visitors would get answers that the file rules out, so correct or remove the line")
+        });
+        Self {
+            redirects,
+            headers,
+            warnings,
+            refusal,
+            memory_bytes: redirects_file.memory_bytes() + headers_file.memory_bytes(),
+        }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -21,6 +21,14 @@ pub(crate) enum LineProblem {
     Skipped(String),
     /// The line is applied, but this keeps it from having an effect.
     Ineffective(&'static str),
+    /// The line is meant to hide a file, but the file takes precedence.
+    Exposing(&'static str),
+}
+
+pub(crate) struct Problems {
+    pub warnings: Vec<String>,
+    /// The first warning about a rule that the site cannot do without.
+    pub essential: Option<String>,
 }
 
 impl<T: Into<String>> From<T> for LineProblem {
@@ -42,18 +50,25 @@ impl RuleFile {
         Self { name, text, is_truncated }
     }
 
-    /// Calls `parse_line` for each line that is neither empty nor a comment, and returns the warnings.
-    pub fn parse(&self, mut parse_line: impl FnMut(&str) -> Result<(), LineProblem>) -> Vec<String> {
+    /// Calls `parse_line` for each line that is neither empty nor a comment.
+    pub fn parse(
+        &self,
+        is_essential: fn(&str) -> bool,
+        mut parse_line: impl FnMut(&str) -> Result<(), LineProblem>,
+    ) -> Problems {
         let name = self.name;
-        let mut warnings = Vec::new();
+        let (mut warnings, mut essential) = (Vec::new(), None);
         let mut lines = self.lines();
         for (number, line) in lines.by_ref().take(MAX_LINES) {
             let Err(problem) = parse_line(line) else { continue };
             let subject = format!("{name}:{number}: {}", describe(line));
-            warnings.push(match problem {
-                LineProblem::Skipped(cause) => format!("{subject} is not applied: {cause}"),
-                LineProblem::Ineffective(cause) => format!("{subject} has no effect: {cause}"),
-            });
+            let (warning, is_essential) = match problem {
+                LineProblem::Skipped(cause) => (format!("{subject} is not applied: {cause}"), is_essential(line)),
+                LineProblem::Ineffective(cause) => (format!("{subject} has no effect: {cause}"), false),
+                LineProblem::Exposing(cause) => (format!("{subject} has no effect: {cause}"), true),
+            };
+            essential = essential.or_else(|| is_essential.then(|| warning.clone()));
+            warnings.push(warning);
         }
         let count = warnings.len();
         warnings.truncate(MAX_WARNINGS);
@@ -63,10 +78,10 @@ impl RuleFile {
         let (number, limit) = match lines.next() {
             Some((number, _)) => (number, format!("{MAX_LINES} lines")),
             None if self.is_truncated => (self.text.lines().count() + 1, format!("{} MB", MAX_FILE_BYTES >> 20)),
-            None => return warnings,
+            None => return Problems { warnings, essential },
         };
         warnings.push(format!("{name}:{number}: the rest of the file is not applied: it exceeds the limit of {limit}"));
-        warnings
+        Problems { essential: essential.or_else(|| warnings.last().cloned()), warnings }
     }
 
     /// Percent-encoding may triple a line, and each placeholder and condition has allocations of its own.

@@ -160,6 +160,32 @@ fn any_other_header_is_named_and_passwords_are_not() {
 }
 
 #[test]
+fn only_a_skipped_rule_that_visitors_depend_on_is_a_refusal() {
+    for (file, text, is_refused) in [
+        (REDIRECTS_FILE, "drafts/* /404.html 404!", true),
+        (REDIRECTS_FILE, "/drafts/* /404.html 404! Country=au", true),
+        (REDIRECTS_FILE, "/admin?a=1 /404.html 401", true),
+        (REDIRECTS_FILE, "/about /404.html 404", true),
+        (REDIRECTS_FILE, "/beta/* /login 302! Cookie=guest", true),
+        (REDIRECTS_FILE, "/api/* https://x.test/:splat?key=hunter2 200", true),
+        (REDIRECTS_FILE, &"/a /b\n".repeat(20_001), true),
+        (HEADERS_FILE, "admin/*\n  X-Frame-Options: DENY", true),
+        (HEADERS_FILE, "/* X-Frame-Options: DENY", true),
+        (HEADERS_FILE, "/*\n  Content-Security-Policy: img-src *;\n    script-src 'self'", true),
+        (REDIRECTS_FILE, "/drafts/* /404.html 404!\n/404 /404.html 404", false),
+        (REDIRECTS_FILE, "/ /de 302! Language=de\n/* /de/404 404 Language=de", false),
+        (REDIRECTS_FILE, "/old x.test/new\n/about /b", false),
+        (REDIRECTS_FILE, "/* 200! Role=staff\n/* /no 403! Country=au", false),
+        (HEADERS_FILE, "/*\n  ETag: 1\n  Basic-Auth: a:b\n  X-Frame-Options: DENY", false),
+        (HEADERS_FILE, "a/*\n  Cache-Control: max-age=60\n  ! X-Frame-Options", false),
+    ] {
+        let refusal = load(file, text).refusal;
+        assert_eq!(refusal.is_some(), is_refused, "{text:.80}");
+        assert!(refusal.is_none_or(|said| said.starts_with(file) && !said.contains("hunter2")), "{text:.80}");
+    }
+}
+
+#[test]
 fn encodings_and_line_ends_do_not_matter() {
     let utf16: Vec<u8> = "\u{feff}#\r\n/a /b\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [&utf16[..], b"#\r/a /b\r", b"# caf\xe9\n/a /b # \xe9", "#\n\u{feff}/a\u{a0}/b".as_bytes()] {

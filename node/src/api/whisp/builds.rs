@@ -271,7 +271,8 @@ fn check_site(built: &FinishedBuild, is_static_only: bool) -> Result<Vec<String>
     if is_static_only {
         refuse_server_files(&files, dir)?;
     }
-    Ok(read_rules(&files).warnings)
+    let rules = read_rules(&files);
+    rules.refusal.map_or(Ok(rules.warnings), |refusal| Err(ApiError::bad_request(format!("{dir}/{refusal}."))))
 }
 
 fn refuse_server_files(files: &[ListedFile<'_>], dir: &str) -> Result<(), ApiError> {

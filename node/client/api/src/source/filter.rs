@@ -15,6 +15,7 @@ use whisp_plan::{
     secret_files::{self, IGNORE_FILE, matches_any_name},
 };
 
+use super::packed;
 use crate::{Error, platform, text};
 
 /// Left out without a word, unless the ignore file takes them back with `!`.
@@ -160,6 +161,11 @@ pub fn head(path: &Path, limit: u64) -> Option<Vec<u8>> {
     path.is_file().then(|| text::read_prefix(path, limit).ok())?
 }
 
+/// Opens a regular file, for the tests of [`packed`].
+pub fn open(path: &Path) -> Option<fs::File> {
+    path.is_file().then(|| fs::File::open(path).ok())?
+}
+
 /// A link may have a harmless name, so the entry is also judged by its real path. An installed package is public, and
 /// may need its own keys, but a local `.env` can lie anywhere.
 fn is_secret(root: &Path, name: &str, path: &Path) -> bool {
@@ -168,6 +174,7 @@ fn is_secret(root: &Path, name: &str, path: &Path) -> bool {
     let looks_secret = |name: &str| {
         secret_files::is_secret(name, &|limit| head(path, limit))
             || directories(name).any(secret_files::has_secret_name)
+            || packed::holds_secret(name, || open(path))
             || secret_files::is_named_like_secret(name) && path.is_file() && is_ignored_by_git(path)
     };
     if file_name(name).starts_with('.') && secret_files::has_variables(name) {

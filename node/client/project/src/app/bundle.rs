@@ -146,7 +146,9 @@ impl AppSource {
         bundle.warnings.extend(upload.warnings);
         bundle.warnings.extend(bundle.lost_volumes());
         let regular_files = folder.only_files(bundle.files.iter().filter(|name| !self.path.join(name).is_symlink()));
-        bundle.warnings.extend(site_rules::warnings(&folder, &regular_files, &bundle.plan));
+        let filter = source::filter::Filter::of(&self.path).map_err(|error| error.to_string())?;
+        let is_excluded = |name: &str| filter.excludes_by_name(name);
+        bundle.warnings.extend(site_rules::check(&folder, &regular_files, &bundle.plan, is_excluded)?);
         if let Some(command) = bundle.plan.command().filter(|_| self.image.is_none()) {
             bundle.check_program(&folder, command)?;
         }
@@ -248,7 +250,9 @@ impl AppSource {
         };
         let plan = if self.image.is_some() { self.draft()? } else { whisp_plan::plan_archive(&tree, &self.settings)? };
         let mut bundle = Bundle { code: Some(code.text), ..Bundle::new(self, plan, &tree) };
-        bundle.warnings.extend(site_rules::warnings(&tree, &tree, &bundle.plan));
+        let ignore_file = tree.read(source::IGNORE_FILE).unwrap_or_default();
+        let is_excluded = |name: &str| ignore_file.lines().any(|line| line.trim() == name);
+        bundle.warnings.extend(site_rules::check(&tree, &tree, &bundle.plan, is_excluded)?);
         bundle.login = site_rules::login_in_archive(&bundle.app, &tree);
         bundle.plan.static_files().map_or(Ok(()), |site| upload::check_archive(&tree, &site.dir))?;
         Ok(bundle)

@@ -67,10 +67,10 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
         .add_selected(&root, "", &mut |name, path, verdict| walk.visit(name, path, verdict).map_err(Error::Usage));
     added.map_err(|error| error.to_string())?;
 
-    let Walk { entries, files, confirmed, ignored, untracked, unusable, .. } = walk;
+    let Walk { entries, files, confirmed, secrets, ignored, untracked, unusable, .. } = walk;
     let mut upload = Upload { root, archive, entries, files, warnings: Vec::new(), ignored };
     let site = Site::new(&upload, scope, &confirmed);
-    let (sensitive, withheld) = site.map(|site| site.withheld()).unwrap_or_default();
+    let (sensitive, withheld) = site.map(|site| site.withheld(&secrets)).unwrap_or_default();
     upload.remove(|name| sensitive.contains(name) || withheld.contains(name));
     for name in sensitive {
         let file = Withheld { folder: upload.root.clone(), name: name.clone(), reason: Reason::NotForVisitors };

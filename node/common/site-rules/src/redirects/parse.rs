@@ -4,7 +4,8 @@ use percent_encoding::utf8_percent_encode;
 
 use super::{Destination, MAX_QUERY_CONDITIONS, Redirect, RedirectRules};
 use crate::{
-    lines::{LineProblem, RuleFile, check_text},
+    essential::is_essential_redirect,
+    lines::{LineProblem, Problems, RuleFile, check_text},
     pattern::{SPLAT, placeholders},
     request_url::{OUTSIDE_URL, canonical, parameters, split_origin, without_trailing_slash},
     table::{RuleSource, RuleTable},
@@ -14,15 +15,15 @@ const DEFAULT_STATUS: u16 = 301;
 const SYNTAX: &str = "it must have the form `SOURCE DESTINATION [STATUS]`, with %20 for a space in a path";
 
 impl RedirectRules {
-    pub(crate) fn parse(file: &RuleFile, has_page: &dyn Fn(&str) -> bool) -> (Self, Vec<String>) {
+    pub(crate) fn parse(file: &RuleFile, has_page: &dyn Fn(&str) -> bool) -> (Self, Problems) {
         let mut table = RuleTable::new();
-        let warnings = file.parse(|line| {
+        let problems = file.parse(is_essential_redirect, |line| {
             let (source, rule) = parse_line(line)?;
             let effect = rule.check_effect(&source, has_page);
             table.push(source, rule)?;
-            effect.map_err(LineProblem::Ineffective)
+            effect
         });
-        (Self(table), warnings)
+        (Self(table), problems)
     }
 }
 
@@ -116,13 +117,13 @@ impl Redirect {
         Ok(())
     }
 
-    fn check_effect(&self, source: &RuleSource, has_page: &dyn Fn(&str) -> bool) -> Result<(), &'static str> {
+    fn check_effect(&self, source: &RuleSource, has_page: &dyn Fn(&str) -> bool) -> Result<(), LineProblem> {
         let to = &self.to.path;
         if self.status == 200 && to.starts_with("/.netlify/") {
-            return Err("Netlify's functions and services are not available");
+            return Err(LineProblem::Ineffective("Netlify's functions and services are not available"));
         }
         if self.status == 200 && !placeholders(to).any(|(_, name)| self.has_capture(source, name)) && !has_page(to) {
-            return Err("the site has no file at its destination");
+            return Err(LineProblem::Ineffective("the site has no file at its destination"));
         }
         let Some(from) = source.literal_path().filter(|from| !self.is_forced && has_page(from)) else { return Ok(()) };
         // The node does the same without rules such as `/a /a/ 301` and `/a /a.html 200`.
@@ -132,9 +133,14 @@ impl Redirect {
             _ => false,
         };
         if is_redundant {
-            Ok(())
-        } else {
-            Err("the site has a file there; to override it, add `!` to the status, as in `301!`")
+            return Ok(());
         }
+        // A rule such as `/404 /404.html 404` hides nothing.
+        if self.status >= 400 && !to.starts_with(from) {
+            return Err(LineProblem::Exposing(
+                "the site has a file there; to hide it, add `!` to the status, as in `404!`",
+            ));
+        }
+        Err(LineProblem::Ineffective("the site has a file there; to override it, add `!` to the status, as in `301!`"))
     }
 }

@@ -79,5 +79,5 @@ pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> R
 /// Nodes serve no dotfiles.
 fn is_private(file: &ListedFile<'_>) -> bool {
     let (name, head) = (file.path.as_str(), |limit| file.head(limit));
-    !secret_files::is_hidden(name) && (secret_files::is_secret(name, &head) || secret_files::is_dump(name, &head))
+    !secret_files::is_hidden(name) && secret_files::is_private(name, &head)
 }

@@ -5,18 +5,19 @@ mod tests;
 
 use std::{
     collections::{BTreeSet, HashMap},
+    io::Cursor,
     path::PathBuf,
 };
 
 use whisp_client::{
     Properties,
-    source::{IGNORE_FILE, filter},
+    source::{IGNORE_FILE, filter, packed},
     text,
 };
 use whisp_plan::{
     FileTree,
     paths::{file_name, has_extension},
-    secret_files::{self, Head, PublishedNames},
+    secret_files::{self, PublishedNames},
 };
 
 use super::{
@@ -36,6 +37,8 @@ const CODE_EXTENSIONS: &[&str] = &[
 ];
 /// Of a page that is searched for the names of shared files.
 const MAX_SOURCE_BYTES: u64 = 4 << 20;
+/// Of an archive inside the user's zip file.
+const MAX_PACKED_BYTES: u64 = 64 << 20;
 const MAX_ARCHIVE_DEPTH: usize = 100;
 
 pub(super) struct Site<'a> {
@@ -64,14 +67,27 @@ impl<'a> Site<'a> {
     }
 
     /// The names of the files to leave out: those with credentials or data, and those that belong to the deployment.
-    pub fn withheld(&self) -> (BTreeSet<String>, BTreeSet<String>) {
+    /// The filter has already withheld the `secrets`.
+    pub fn withheld(&self, secrets: &[String]) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut sensitive, mut withheld) = (BTreeSet::new(), BTreeSet::new());
         let mut used = self.used_from_outside();
+        // A manifest with a key in it still says which files are functions.
+        for path in secrets.iter().map(|name| self.upload.root.join(name)).filter(|path| path.is_file()) {
+            let read = || text::read(&path, content::MAX_BYTES).ok();
+            if let Some(PrivateContent::Project(manifest)) = content::examine(&path.to_string_lossy(), read) {
+                used.extend(path.parent().into_iter().flat_map(|directory| files_used_by(&manifest, directory)));
+            }
+        }
         for name in self.candidates() {
             let path = self.upload.root.join(name);
             let is_small = self.upload.files[name] <= content::MAX_BYTES;
             let read = || is_small.then(|| text::read(&path, content::MAX_BYTES).ok()).flatten();
-            let is_private = || !self.scope.is_built && is_private(name, &|limit| filter::head(&path, limit));
+            // The filter lets the keys of installed packages pass, but visitors get none.
+            let is_private = || {
+                !self.scope.is_built
+                    && (secret_files::is_private(name, &|limit| filter::head(&path, limit))
+                        || packed::holds_private(name, || filter::open(&path)))
+            };
             match content::examine(name, read) {
                 Some(PrivateContent::Project(manifest)) => {
                     used.extend(path.parent().into_iter().flat_map(|directory| files_used_by(&manifest, directory)));
@@ -164,7 +180,9 @@ impl<'a> Site<'a> {
 pub(in crate::app) fn check_archive(archive: &FileTree, served: &str) -> Result<(), String> {
     let published = PublishedNames::of(&archive.read(IGNORE_FILE).unwrap_or_default());
     let is_withheld = |name: &str| {
-        is_private(name, &|limit| archive.head(name, limit)) || content::examine(name, || archive.read(name)).is_some()
+        secret_files::is_private(name, &|limit| archive.head(name, limit))
+            || packed::holds_private(name, || archive.head(name, MAX_PACKED_BYTES).map(Cursor::new))
+            || content::examine(name, || archive.read(name)).is_some()
     };
     let is_exposed = |name: &str| is_within(name, served) && !published.contains(name) && is_withheld(name);
     let names = archive.find(MAX_ARCHIVE_DEPTH, &[], is_exposed);
@@ -176,11 +194,6 @@ pub(in crate::app) fn check_archive(archive: &FileTree, served: &str) -> Result<
          write `!NAME` in a {IGNORE_FILE} at the top of the zip",
         some(names)
     ))
-}
-
-/// The filter lets the keys of installed packages pass, but visitors get none.
-fn is_private(name: &str, head: Head<'_>) -> bool {
-    secret_files::is_secret(name, head) || secret_files::is_dump(name, head)
 }
 
 /// Whether `text` has `file` as the end of a path or as a whole word.

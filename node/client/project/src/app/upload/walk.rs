@@ -29,6 +29,7 @@ pub(super) struct Walk<'a> {
     pub files: BTreeMap<String, u64>,
     /// The entries that a `!` line includes by name.
     pub confirmed: BTreeSet<String>,
+    pub secrets: Vec<String>,
     pub ignored: Vec<String>,
     pub untracked: Vec<String>,
     /// Dotfiles and ignored files that are special files, lead out of the folder or configure another web server.
@@ -65,6 +66,7 @@ impl<'a> Walk<'a> {
             entries: BTreeSet::from([".".to_owned()]),
             files: BTreeMap::new(),
             confirmed: BTreeSet::new(),
+            secrets: Vec::new(),
             ignored: Vec::new(),
             untracked: Vec::new(),
             unusable: Vec::new(),
@@ -75,7 +77,10 @@ impl<'a> Walk<'a> {
     pub fn visit(&mut self, name: &str, path: &Path, verdict: Verdict) -> Result<bool, String> {
         let left_out = match self.judge(name, path, verdict) {
             Choice::Upload => return self.add(name, path, verdict).map(|()| true),
-            Choice::Secret => return Ok(true),
+            Choice::Secret => {
+                self.secrets.push(name.to_owned());
+                return Ok(true);
+            }
             Choice::Skip => return Ok(false),
             Choice::Ignored => &mut self.ignored,
             Choice::Untracked => &mut self.untracked,

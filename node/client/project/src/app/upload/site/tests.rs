@@ -93,6 +93,19 @@ fn any_manifest_in_the_site_names_functions_and_other_apps() {
 }
 
 #[test]
+fn a_manifest_with_a_key_still_names_its_functions() {
+    let manifest = format!("# whisp-admin.ci.{}\n{}", "a1".repeat(32), FUNCTION.1);
+    assert_eq!(published(&[("live.yaml", &manifest), ("api/index.js", ""), ("index.html", "")]), "index.html");
+}
+
+#[test]
+fn a_server_gets_its_settings_but_no_file_of_credentials() {
+    let files = [("config/database.yml", "password: word"), ("env.txt", "DB_PASSWORD=word"), ("index.html", "")];
+    assert_eq!(uploaded(&files, &UploadScope::default()), "config/database.yml index.html");
+    assert_eq!(published(&files), "index.html");
+}
+
+#[test]
 fn dumps_are_not_published_but_a_server_or_a_build_gets_them() {
     let files = [("index.html", ""), ("db/shop.sql", ""), ("public/a.sqlite", ""), ("secrets.json", "{}")];
     assert_eq!(published(&files), "index.html");
