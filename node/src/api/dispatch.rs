@@ -180,7 +180,7 @@ async fn manage(
         R::BindHost => hosts::put(call, namespace, name, body).await,
         R::UnbindHost => hosts::delete(call, namespace, name).await,
 
-        R::ListApis => api_reports::apis(call, namespace),
+        R::ListApis => api_reports::apis(call, namespace).await,
         R::GetApiUsage => api_reports::usage(call, namespace).await,
         R::ListApiResponses => api_reports::logs(call, namespace).await,
         R::ListApiKeys => KeyCall::new(call, &namespace)?.list(),

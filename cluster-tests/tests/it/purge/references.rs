@@ -1,5 +1,7 @@
 //! What other namespaces have stored does not lead to the next user of a purged name.
 
+use cluster_tests::client_command::ClientCommand;
+
 use super::*;
 
 const STEP: &str = "/carol/lib/step";
@@ -22,7 +24,7 @@ fn refer(api: &Api) {
                            "annotations": [{ "key": "keep-versions", "value": 5 }] });
     api.put("/actions/flow?overwrite=true", &sequence).expect(200);
     let conductor = json!({ "exec": { "kind": "nodejs:default", "code": CONDUCTOR },
-                            "annotations": [{ "key": "conductor", "value": true }] });
+                            "annotations": [{ "key": "conductor", "value": true }, { "key": "keep-versions", "value": 5 }] });
     api.put("/actions/composed?overwrite=true", &conductor).expect(200);
     api.put("/rules/forward?overwrite=true", &json!({ "trigger": "/_/events", "action": STEP })).expect(200);
     let url = "https://host/api/v1/web/carol/lib/step.json";
@@ -64,10 +66,15 @@ fn give_to_a_stranger(node: &TestNode) {
 }
 
 #[track_caller]
-fn assert_broken(api: &Api) {
+fn assert_broken_calls(api: &Api) {
     let [flow, composed, rule, route] = reached(api);
     assert!(flow.contains(PURGED) && rule.contains(PURGED), "{flow}\n{rule}");
     assert!(composed.contains("error") && route.contains("Not found"), "{composed}\n{route}");
+}
+
+#[track_caller]
+fn assert_broken(api: &Api) {
+    assert_broken_calls(api);
     assert_eq!(api.get("/triggers/events").expect(200)["annotations"], json!([]), "a client would call the feed");
 }
 
@@ -92,9 +99,97 @@ fn stored_names_reach_an_heir_but_no_user_after_a_purge() {
 
     refer(&api);
     assert_eq!(reached(&api), ["stranger"; 4]);
-    let client = cluster_tests::client_command::ClientCommand::new(&node);
+    let client = ClientCommand::new(&node);
     let rollback = client.command(&["action", "rollback", "flow"]).output().unwrap();
     assert!(String::from_utf8_lossy(&rollback.stderr).contains(PURGED), "{rollback:?}");
+    assert!(client.fails(147, &["action", "rollback", "composed"]).contains("was purged"));
+}
+
+/// A manifest whose entities call `step`, an action of `package`, and have the annotation `note`.
+fn write_project(client: &ClientCommand, package: &str, note: u32) {
+    let step = format!("{package}/step");
+    client.write("composed.js", CONDUCTOR.replace(STEP, &step));
+    let operation =
+        json!({ "operationId": "get", "x-openwhisk": { "url": format!("https://host/api/v1/web{step}.json") } });
+    let swagger = json!({ "swagger": "2.0", "basePath": "/shop", "info": { "title": "shop", "version": "1" },
+                          "paths": { "/step": { "get": operation } } });
+    client.write("shop.json", swagger.to_string());
+    let entities = json!({
+        "dependencies": { "bound": { "location": package } },
+        "actions": { "composed": { "function": "composed.js", "conductor": true, "annotations": { "note": note } } },
+        "sequences": { "flow": { "actions": step, "annotations": { "note": note } } },
+        "triggers": { "events": {} },
+        "rules": { "forward": { "trigger": "events", "action": step, "annotations": { "note": note } } },
+    });
+    let manifest = json!({ "project": { "name": "shop", "config": "shop.json", "packages": { "default": entities } } });
+    client.write("manifest.yaml", format!("{manifest:#}"));
+}
+
+/// A node whose user has deployed a project that calls the package of `carol`, which a stranger has now.
+fn node_with_dead_project() -> (TestNode, ClientCommand) {
+    let node = TestNode::start(program(), containers::options(""));
+    publish(&node, &node.create_user("carol"), "first");
+    let client = ClientCommand::new(&node);
+    write_project(&client, "/carol/lib", 1);
+    client.ok(&["deploy"]);
+    give_to_a_stranger(&node);
+    (node, client)
+}
+
+#[test]
+fn only_the_commands_that_a_deployment_names_accept_the_next_user() {
+    let (node, client) = node_with_dead_project();
+    let api = node.api();
+    let refusal = |arguments: &[&str]| {
+        let finished = client.run(arguments);
+        assert!(finished.code != 0 && finished.stderr.matches("was purged").count() == 5, "{finished:#?}");
+        finished.stderr
+    };
+    refusal(&["deploy"]);
+    write_project(&client, "/carol/lib", 2);
+    refusal(&["deploy", "--dry-run"]);
+    let problems = refusal(&["deploy"]);
+    for original in ["flow", "composed"] {
+        assert!(client.fails(1, &["action", "create", "copy", original, "--copy"]).contains("was purged"));
+    }
+    let export = client.run(&["export", "exported"]);
+    assert_eq!((export.code, export.stderr.matches("was left out").count()), (0, 5), "{export:#?}");
+    client.ok(&["deploy", "exported"]);
+    assert_broken_calls(&api);
+    api.get("/packages/bound").expect(403);
+
+    for rest in problems.split("its new user with `").skip(1) {
+        for command in rest.split('`').next().unwrap().split(" && ") {
+            let (command, file) = command.split_once(" > ").unwrap_or((command, "output"));
+            client.write(file, client.ok(&command.split(' ').skip(1).collect::<Vec<_>>()));
+        }
+    }
+    client.ok(&["deploy"]);
+    assert_eq!(reached(&api), ["stranger"; 4]);
+    api.get("/packages/bound").expect(200);
+    client.ok(&["action", "create", "copy", "flow", "--copy"]);
+}
+
+#[test]
+fn a_deployment_may_replace_the_purged_namespace() {
+    let (node, client) = node_with_dead_project();
+    publish(&node, &node.create_user("david"), "first");
+    write_project(&client, "/david/lib", 1);
+
+    // The undoing of a failed deployment must not write the old names again.
+    let manifest = std::fs::read_to_string(client.home().join("manifest.yaml")).unwrap();
+    let mut failing: Value = serde_json::from_str(&manifest).unwrap();
+    let feed = "function main() { return { error: 'no' }; }";
+    node.api().put_action("feed", "nodejs:default", feed, ActionOptions::default());
+    failing["project"]["packages"]["default"]["triggers"]["failing"] = json!({ "feed": "feed" });
+    client.write("manifest.yaml", format!("{failing:#}"));
+    let failed = client.run(&["deploy"]);
+    assert!(failed.code != 0 && failed.stderr.contains("flow was not restored"), "{failed:#?}");
+    assert!(!reached(&node.api()).contains(&"stranger".to_owned()));
+
+    client.write("manifest.yaml", manifest);
+    client.ok(&["deploy"]);
+    assert_eq!(reached(&node.api()), ["first"; 4]);
 }
 
 mod slow {

@@ -7,6 +7,7 @@
 //! | `plan`, `compare`, `triggers`, `apis`, `apps`, `schedules` | Compare each entity with the stored one and produce steps |
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
 //! | `host_names` | Chooses and checks the host names of apps |
+//! | `purged` | Stops at an entity that calls a purged namespace |
 //! | `advice` | Warns of what a valid plan probably does not intend |
 //! | `closing` | Orders the steps around the APIs that close their actions' own URLs |
 //! | `builds` | Plans plain actions with their builds |
@@ -33,6 +34,7 @@ mod ingress;
 mod interruption;
 mod load_checks;
 mod plan;
+mod purged;
 mod removal;
 mod report;
 mod restore;

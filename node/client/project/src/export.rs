@@ -174,6 +174,9 @@ impl Exporter<'_> {
         };
         let mut files = Vec::new();
         for (base_path, api) in apis {
+            if self.omits_purged(EntityKind::Api, &base_path, &api.purged_namespaces) {
+                continue;
+            }
             let Value::Object(mut members) = api.document else {
                 self.warnings.push("an API was left out: the host returned no document for it".to_owned());
                 continue;
@@ -206,7 +209,14 @@ impl Exporter<'_> {
             self.omit(kind, name, &format!("it cannot be read{binding}"));
         }
         stored.iter().try_for_each(|stored| self.check_not_hidden(stored))?;
-        Ok(stored)
+        Ok(stored.filter(|stored| !self.omits_purged(kind, name, &stored.purged_namespaces)))
+    }
+
+    /// Leaves the entity out if it has `purged_namespaces`, and returns whether it did.
+    fn omits_purged(&mut self, kind: EntityKind, name: &str, purged_namespaces: &[String]) -> bool {
+        host::check_not_purged(purged_namespaces)
+            .inspect_err(|cause| self.omit(kind, name, &cause.to_string()))
+            .is_err()
     }
 
     /// Deploying the placeholders that a key below deployer sees would overwrite the real values.

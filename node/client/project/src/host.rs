@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use whisp_client::{Client, Connection, Error, Name, Properties, Route, host_messages, scalars};
+use whisp_client::{
+    Client, Connection, Error, Name, Properties, Route, host_messages, scalars, swagger::foreign_targets,
+};
 use whisp_public_api::bodies::versions::VersionSummary;
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
@@ -48,6 +50,9 @@ pub(crate) struct Stored {
     pub trigger: Value,
     pub action: Value,
     pub status: Value,
+    /// The namespaces that it calls, and that were purged after it was written.
+    #[serde(rename = "purgedNamespaces")]
+    pub purged_namespaces: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Deserialize)]
@@ -178,6 +183,17 @@ pub(crate) struct Api {
     pub url: String,
     #[serde(rename = "apidoc")]
     pub document: Value,
+    /// As [`Stored::purged_namespaces`].
+    #[serde(skip)]
+    pub purged_namespaces: Vec<String>,
+}
+
+/// Refuses to pass on an entity with `purged_namespaces`, because writing it again would lead it to their next users.
+pub(crate) fn check_not_purged(purged_namespaces: &[String]) -> Result<(), Error> {
+    let Some(namespace) = purged_namespaces.first() else { return Ok(()) };
+    Err(Error::Failed(format!(
+        "it calls the namespace {namespace}, which was purged and may belong to somebody else now"
+    )))
 }
 
 impl Host {
@@ -280,14 +296,28 @@ impl Host {
             Err(error) => return Err(error.context("cannot list the APIs")),
         };
         let base_path = |api: &Api| api.document["basePath"].as_str().unwrap_or_default().to_owned();
-        Ok(rows.into_iter().map(|row| (base_path(&row.value), row.value)).collect())
+        let mut apis: BTreeMap<String, Api> = rows.into_iter().map(|row| (base_path(&row.value), row.value)).collect();
+        if apis.values().any(|api| !foreign_targets(&api.document, &self.namespace).is_empty()) {
+            let served = self.served_apis()?.unwrap_or_default();
+            for listed in served["apis"].as_array().into_iter().flatten() {
+                if let Some(api) = listed["basePath"].as_str().and_then(|base_path| apis.get_mut(base_path)) {
+                    api.purged_namespaces = Vec::deserialize(&listed["purgedNamespaces"]).unwrap_or_default();
+                }
+            }
+        }
+        Ok(apis)
     }
 
     /// Whether the host has a route of Whisp's gateway that OpenWhisk lacks.
     pub fn has_whisp_gateway(&self) -> Result<bool, Error> {
+        Ok(self.served_apis()?.is_some())
+    }
+
+    /// The listing of Whisp's gateway. `None` on OpenWhisk.
+    fn served_apis(&self) -> Result<Option<Value>, Error> {
         match self.client.get(&Route::new(["namespaces", &self.namespace, "apis"])) {
-            Ok(_) => Ok(true),
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(false),
+            Ok(listing) => Ok(Some(listing)),
+            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(None),
             Err(error) => Err(error.context("cannot list the APIs")),
         }
     }

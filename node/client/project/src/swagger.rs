@@ -86,6 +86,13 @@ pub(crate) fn retarget(value: &mut Value, from: &str, to: &str, origin: &str) {
     }
 }
 
+/// Whether the document has a target in `namespace`.
+pub(crate) fn calls(document: &Value, namespace: &str) -> bool {
+    let mut moved = document.clone();
+    retarget(&mut moved, namespace, "_", "");
+    moved != *document
+}
+
 fn retarget_url(url: &mut Value, from: &str, to: &str, origin: &str) {
     let target = url.as_str().and_then(|url| url.split_once(WEB_PREFIX)?.1.split_once('/'));
     // Of the characters in a name, these are the ones that a URL may encode.

@@ -37,6 +37,7 @@ mod procfile;
 pub mod programs;
 mod provider;
 mod providers;
+pub mod quoted_names;
 pub mod recipe;
 pub mod secret_files;
 mod selection;

@@ -1,5 +1,6 @@
 //! From the name in a request to the action that runs: binding, package, action.
 
+pub mod purged;
 pub mod reference;
 pub(crate) mod sharing;
 

@@ -16,6 +16,7 @@ use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     Entities,
     actions::{ActionWithCode, ActionsHome, PutAction, build::as_text, large_files},
+    resolve::purged::PurgedNamespaces,
 };
 
 use super::large_code::{self, without_partial_code};
@@ -26,7 +27,7 @@ use crate::api::{
         error::ApiError,
         extract::{Call, Paging},
         large,
-        respond::{self, json_error},
+        respond::{self, WithPurged, json_error},
         visible,
     },
     whisp::{builds, versions},
@@ -125,7 +126,9 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         }
     }
     large_code::check_readable(call, &found)?;
-    shown(found, !with_code, permit).await
+    let purged = PurgedNamespaces { entities, user: &call.caller.namespace };
+    let purged_namespaces = purged.of_action(&resolved, found.code.clone()).await?;
+    shown_with(found, purged_namespaces, !with_code, permit).await
 }
 
 /// `PUT …/actions/[{package}/]{name}?overwrite=&canary=&rollout=&build=&stream=&noCache=&checked=&ifMatch=`: 200 the stored action ·
@@ -228,6 +231,15 @@ pub(crate) async fn shown(
     with_binding: bool,
     permit: Option<BodyPermit>,
 ) -> Result<HttpResponse, ApiError> {
+    shown_with(found, Vec::new(), with_binding, permit).await
+}
+
+async fn shown_with(
+    found: ActionWithCode,
+    purged_namespaces: Vec<String>,
+    with_binding: bool,
+    permit: Option<BodyPermit>,
+) -> Result<HttpResponse, ApiError> {
     let write = move || -> Result<String, ApiError> {
         let ActionWithCode { action, code, merged, binding } = &found.as_sent();
         let document = ActionDocument::new(action, code.as_deref()).map_err(|error| {
@@ -239,7 +251,7 @@ pub(crate) async fn shown(
             None => document,
         };
         let document = if with_binding { document.through(binding.as_ref()) } else { document };
-        serde_json::to_string(&document).map_err(json_error)
+        serde_json::to_string(&WithPurged { document, purged_namespaces }).map_err(json_error)
     };
     Ok(match permit {
         Some(permit) => respond::large_json(blocking(write).await??, permit),

@@ -10,13 +10,14 @@ use protocol::{
     json::Members,
     level::Feature,
 };
+use whisp_entities::resolve::purged::PurgedNamespaces;
 
 use crate::api::request::{
     body::{Body, MAX_BODY},
     collections,
     error::ApiError,
     extract::Call,
-    respond,
+    respond::{self, WithPurged},
 };
 
 /// `GET …/rules`: 200 list, without statuses, or count · 403 not the caller's.
@@ -32,7 +33,10 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
     let (rule, status) = call.state.entities.rule(name).await?;
-    collections::document(call, &RuleDocument::new(&rule, Some(status))).await
+    let purged = PurgedNamespaces { entities: &call.state.entities, user: &call.caller.namespace };
+    let purged_namespaces = purged.of_rule(rule.fqn()).await?;
+    collections::document(call, &WithPurged { document: RuleDocument::new(&rule, Some(status)), purged_namespaces })
+        .await
 }
 
 /// `PUT …/rules/{name}?overwrite=`: 200 the stored rule · 400 missing trigger or action · 403 · 404 missing package ·

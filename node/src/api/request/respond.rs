@@ -198,3 +198,13 @@ pub fn finish(response: &mut HttpResponse, transaction: &TransactionId, under_ap
     headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, ALLOW_HEADERS);
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, if under_api { API_METHODS } else { ROOT_METHODS });
 }
+
+/// A document as a read shows it. It differs only if a purge has ended one of its references.
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WithPurged<T> {
+    #[serde(flatten)]
+    pub document: T,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub purged_namespaces: Vec<String>,
+}

@@ -13,6 +13,7 @@ use protocol::{
     peer::leader::{Found, Query},
 };
 use serde_json::json;
+use whisp_entities::resolve::purged::PurgedNamespaces;
 use whisp_gateway::{Api, Gateway, Operation, policy::KeyId};
 use whisp_public_api::bodies::apis::{
     ApiCalls, ApiLatency, ApiResponse, ApiSeries, ApiUsage, ApiUsageRow, ClosedAction,
@@ -20,7 +21,11 @@ use whisp_public_api::bodies::apis::{
 
 use crate::api::{
     ingress::gateway::origin,
-    request::{error::ApiError, extract::Call, respond},
+    request::{
+        error::ApiError,
+        extract::Call,
+        respond::{self, WithPurged},
+    },
 };
 
 const LOG_TARGET: &str = "node::api::gateway::reports";
@@ -28,7 +33,7 @@ const DEFAULT_LOG_LIMIT: u32 = 50;
 const MAX_LOG_LIMIT: u32 = 1000;
 
 /// 200 the APIs as they are served, without secrets, and the actions that they close · 403.
-pub fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
+pub async fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let gateway = &call.state.services()?.gateway;
     let (origin, domains) = (origin(call.request(), gateway), gateway.api_domains(&namespace));
@@ -49,7 +54,13 @@ pub fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError
             "operations": api.definition.operations.iter().map(operation).collect::<Vec<_>>(),
         })
     };
-    let apis: Vec<_> = gateway.apis(&namespace).iter().map(|api| described(api)).collect();
+    let (purged, mut apis) = (PurgedNamespaces { entities: &call.state.entities, user: &namespace }, Vec::new());
+    for api in gateway.apis(&namespace) {
+        let backends = api.definition.operations.iter().filter_map(|operation| operation.backend.as_ref());
+        let actions: Vec<_> = backends.map(|backend| backend.action.clone()).collect();
+        let purged_namespaces = purged.of_names(&actions, api.revision).await?;
+        apis.push(WithPurged { document: described(&api), purged_namespaces });
+    }
     let closed = gateway.closed_actions(&namespace).into_iter();
     let closed: Vec<_> =
         closed.map(|(action, api)| ClosedAction { action: format!("/{action}"), api: api.to_string() }).collect();

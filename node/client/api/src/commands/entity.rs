@@ -33,6 +33,9 @@ pub struct Entity {
     pub binding: serde_json::Value,
     pub actions: Vec<Entity>,
     pub feeds: Vec<Entity>,
+    /// The namespaces that it calls, and that were purged after it was written.
+    #[serde(rename = "purgedNamespaces")]
+    pub purged_namespaces: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -83,6 +83,7 @@ impl<'a> Planner<'a> {
             Spec::Route(route) => self.route(entity, route)?,
             Spec::Api(document) => self.api(entity, document)?,
         };
+        self.check_purged_api(entity, step.is_some());
         Ok(step.into_iter().collect())
     }
 
@@ -96,6 +97,9 @@ impl<'a> Planner<'a> {
         body["publish"] = public.into();
         if let Some(provider) = &provider {
             body["binding"] = json!({ "namespace": provider.namespace, "name": provider.entity });
+            if stored.is_none() {
+                self.check_unreadable_binding(entity, provider)?;
+            }
         }
         let Some(stored) = stored else { return Ok(self.step(entity, None, vec![self.put(entity, body)])) };
         if stored.provider().is_some() != provider.is_some() {
@@ -270,6 +274,7 @@ impl<'a> Planner<'a> {
             self.problems.push(entity.at.problem(format!("{message}; rename this one or delete that")));
         }
         let mut stored = lookup.found();
+        stored.iter().for_each(|stored| self.check_purged(entity, stored));
         let warning =
             stored.as_mut().filter(|_| self.host.hides_values).and_then(|it| hidden::assume_unchanged(entity, it));
         self.warnings.extend(warning.filter(|warning| !self.warnings.contains(warning)));

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     EntityKind,
-    host::{Host, Stored},
+    host::{self, Host, Stored},
     project::Id,
 };
 
@@ -130,7 +130,11 @@ impl Snapshot {
                 Self::Trigger(read()?.map(|stored| TriggerSnapshot::take(host, stored)))
             }
             EntityKind::Rule => Self::Rule(read()?),
-            EntityKind::Route | EntityKind::Api => Self::Api(host.apis()?.remove(name).map(|api| api.document)),
+            EntityKind::Route | EntityKind::Api => {
+                let api = host.apis()?.remove(name);
+                api.iter().try_for_each(|api| host::check_not_purged(&api.purged_namespaces))?;
+                Self::Api(api.map(|api| api.document))
+            }
         })
     }
 

@@ -32,6 +32,9 @@ impl Exporter<'_> {
         for name in self.host.list("actions")?.into_keys() {
             let Some(stored) = self.fetch(EntityKind::Action, &name)? else { continue };
             let (stored, revision) = self.stable_or(&name, stored)?;
+            if self.omits_purged(EntityKind::Action, &name, &stored.purged_namespaces) {
+                continue;
+            }
             let package = split_package(&name).0;
             if stored.exec["kind"] == "sequence" {
                 sequences.push((name, stored));

@@ -17,7 +17,7 @@ use super::{Selector, Versions, canary::running, checks::Access, index::archived
 use crate::{
     DiskUse, Entities, EntityError,
     actions::{PlannedCode, plan_write},
-    resolve::reference,
+    resolve::{purged::PurgedNamespaces, reference},
     rollouts::{Delivery, Operation, Provenance, Rollout, RolloutRequest, is_app, machine::RolloutState},
     sequences::Missing,
 };
@@ -49,6 +49,20 @@ impl Entities {
     #[doc(hidden)]
     pub async fn rollback(&self, name: FullyQualifiedName, request: Rollback) -> Result<RolledBack, EntityError> {
         let actor = current_actor();
+        // A conductor's code may be a blob, which the plan cannot read. The plan reports a missing version.
+        self.up_to_date().await?;
+        let target = self.read_versions(name.clone(), move |entities, versions| {
+            let target = request.to.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
+            Ok((archived(&entities.0.meta, &versions.current.fqn(), target)?, target.revision))
+        });
+        match target.await {
+            Ok(((earlier, code), written_at)) => {
+                let purged = PurgedNamespaces { entities: self, user: &name.path.namespace };
+                purged.check_conductor(earlier, code, written_at).await?;
+            }
+            Err(EntityError::Refused(..)) => {}
+            Err(error) => return Err(error),
+        }
         self.write_versions(name, DiskUse::Grows, move |entities, versions| {
             let target = entities.rollback_target(&versions, request)?;
             let is_probed = versions.edit.log.is_some() && is_app(&target.0);

@@ -378,6 +378,13 @@ fn copy(target: &Target, original: &str, definition: &mut Definition, annotation
         .and_then(|reply| reply.json())
         .map_err(|error| suggest::explain(error, &target.client, Collection::Actions, Some(&name)))
         .map_err(|error| error.context(format!("Unable to get action '{}'", name.relative())))?;
+    if let Some(namespace) = original.purged_namespaces.first() {
+        return Err(Error::Failed(format!(
+            "Unable to copy action '{}': it calls the namespace '{namespace}', which was purged and may belong to \
+             somebody else now. To accept its new user, create the action with --sequence or from its source",
+            name.relative()
+        )));
+    }
     definition.exec = Some(original.exec);
     let mut parameters = original.parameters;
     parameters.retain(|copied| definition.parameters.iter().all(|given| given.key != copied.key));

@@ -15,6 +15,7 @@ pub(super) fn read(host: &Host, collection: &str, name: &str) -> Result<Stored, 
     let route = host::route(collection, &name).query("inherited", false);
     let read = LargeCode(&host.client).get(&route).and_then(|reply| reply.json());
     let mut stored: Stored = read.map_err(|error| error.context("it could not be read before the change"))?;
+    host::check_not_purged(&stored.purged_namespaces)?;
     let parent = name.package.map(|package| host.own(&package)).or_else(|| stored.provider());
     if let Some(parent) = parent.filter(|_| !host.shows_own_parameters) {
         let inherited = host.get_brief("packages", &parent)?.found().unwrap_or_default().parameters;
