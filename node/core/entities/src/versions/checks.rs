@@ -52,6 +52,8 @@ pub(super) struct Access<'a> {
     has_custom_options: bool,
     is_final: bool,
     protects_parameters: bool,
+    /// Whether an annotation that is `false` turns off a route's protection of parameters.
+    declines_protection: bool,
     provides_api_key: bool,
 }
 
@@ -65,6 +67,9 @@ impl<'a> Access<'a> {
             has_custom_options: annotations::has_web_custom_options(given),
             is_final: annotations::is_final(given),
             protects_parameters: PROTECT_PARAMETERS.is_on(given),
+            declines_protection: !PROTECT_PARAMETERS.is_on(given)
+                && !annotations::is_final(given)
+                && [PROTECT_PARAMETERS.name, FINAL].into_iter().any(|name| given.get(name).is_some()),
             provides_api_key: annotations::provides_api_key(given),
         }
     }
@@ -72,13 +77,15 @@ impl<'a> Access<'a> {
     /// The annotations by which `self` allows something that `current` does not.
     pub fn wider_than(&self, current: &Self) -> Vec<&'static str> {
         let changes_auth = current.required_auth.is_some() && self.required_auth != current.required_auth;
+        let drops_protection = current.protects_parameters && !self.protects_parameters
+            || self.declines_protection && !current.declines_protection && !current.is_final;
         names([
             (app::ANNOTATION, self.is_app && !current.is_app),
             (WEB_EXPORT, self.is_exported && !current.is_exported),
             (REQUIRE_WHISK_AUTH, self.is_exported && changes_auth),
             (WEB_CUSTOM_OPTIONS, self.is_exported && current.has_custom_options && !self.has_custom_options),
             (FINAL, current.is_final && !self.is_final),
-            (PROTECT_PARAMETERS.name, self.is_exported && current.protects_parameters && !self.protects_parameters),
+            (PROTECT_PARAMETERS.name, self.is_exported && drops_protection),
             (PROVIDE_API_KEY, self.provides_api_key && !current.provides_api_key),
         ])
     }
@@ -86,13 +93,15 @@ impl<'a> Access<'a> {
     /// The annotations by which callers would be treated differently. A caller can repeat a request until it reaches
     /// the more permissive version of a canary, so both must agree on these.
     pub fn differences_for_callers(&self, other: &Self) -> Vec<&'static str> {
+        let differs_in_protection = self.protects_parameters != other.protects_parameters
+            || self.declines_protection != other.declines_protection && self.is_final == other.is_final;
         names([
             (app::ANNOTATION, self.is_app != other.is_app),
             (WEB_EXPORT, self.is_exported != other.is_exported),
             (REQUIRE_WHISK_AUTH, self.required_auth != other.required_auth),
             (WEB_CUSTOM_OPTIONS, self.has_custom_options != other.has_custom_options),
             (FINAL, self.is_final != other.is_final),
-            (PROTECT_PARAMETERS.name, self.protects_parameters != other.protects_parameters),
+            (PROTECT_PARAMETERS.name, differs_in_protection),
         ])
     }
 }
@@ -112,6 +121,7 @@ mod tests {
         has_custom_options: false,
         is_final: false,
         protects_parameters: false,
+        declines_protection: false,
         provides_api_key: false,
     };
     const PUBLIC: Access<'static> = Access { is_exported: true, ..PRIVATE };
@@ -128,6 +138,7 @@ mod tests {
             (PUBLIC, Access { protects_parameters: true, ..PUBLIC }, vec![PROTECT_PARAMETERS.name]),
             (Access { provides_api_key: true, ..PRIVATE }, PRIVATE, vec![PROVIDE_API_KEY]),
             (Access { is_app: true, ..PRIVATE }, PRIVATE, vec![app::ANNOTATION]),
+            (Access { declines_protection: true, ..PUBLIC }, PUBLIC, vec![PROTECT_PARAMETERS.name]),
             (PRIVATE, SECURED, vec![]),
             (SECURED, PUBLIC, vec![]),
             (SECURED, SECURED, vec![]),
