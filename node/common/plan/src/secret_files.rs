@@ -47,6 +47,8 @@ const CREDENTIALS: &[&str] = &[
 ];
 /// In a dotfile or below a dot directory, these words in a name mark a secret.
 const SECRET_WORDS: [&str; 7] = ["secret", "secrets", "credentials", "token", "password", "apikey", "key"];
+/// Below these dot directories, frameworks name their output after routes, such as `forgot-password`.
+const BUILD_OUTPUTS: [&str; 7] = [".next", ".nuxt", ".open-next", ".output", ".solid", ".svelte-kit", ".vinxi"];
 const SOURCE_EXTENSIONS: [&str; 11] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "tsx", "vue", "css", "html", "svg"];
 const DATA_EXTENSIONS: [&str; 11] =
     ["", "cfg", "conf", "csv", "ini", "json", "properties", "toml", "txt", "yaml", "yml"];
@@ -83,7 +85,8 @@ pub fn has_secret_name(name: &str) -> bool {
     let name = name.to_lowercase();
     let is_listed = CREDENTIALS.iter().any(|listed| std::path::Path::new(&name).ends_with(listed));
     let is_state = pattern!(r"\.tf(?:state|vars)(?:\.|$)|\.(?:kubeconfig|wskprops)$|^\.\w+_history$");
-    let is_marked = is_hidden(&name) && has_secret_word(&name) || is_state.is_match(file_name(&name));
+    let has_dot_part = name.split('/').any(|segment| is_hidden(segment) && !BUILD_OUTPUTS.contains(&segment));
+    let is_marked = has_dot_part && has_secret_word(&name) || is_state.is_match(file_name(&name));
     is_listed || has_variables(&name) || is_marked && !is_example(&name)
 }
 
@@ -178,10 +181,20 @@ fn has_credentials(name: &str, head: Head<'_>) -> bool {
         let with_values = pattern!(r"(?ms)^(?:project|application|packages):.*^\s+(?:inputs|env|credential):");
         return text().is_some_and(|text| with_values.is_match(&text));
     }
+    if base == "auth.json" {
+        let of_composer =
+            pattern!(r#""(?:bearer|http-basic|(?:bitbucket|github|gitlab)-oauth|gitlab-token)"\s*:\s*\{"#);
+        return text().is_some_and(|text| of_composer.is_match(&text));
+    }
     let named =
         pattern!(r"(?:^|[._-])(?:secrets|credentials|accesskeys)(?:\.|$)|^(?:secret\.|client_secret|rootkey\.)");
-    let is_template = |text: &str| ["<%", "${", "{{", "#!"].iter().any(|mark| text.contains(mark));
-    is_data(name) && named.is_match(&base) && text().is_some_and(|text| !is_template(&text))
+    // A password can have the characters that begin a placeholder.
+    let template = pattern!(r"\A#!|<%.*%>|\$\{[\w.]+(?:[:(-][^}\n]*)?\}|\{\{.*\}\}");
+    // A static export of Next.js has such a file beside each page.
+    let page_data = pattern!(r#"\A[0-9a-f]+:(?:I\[|HL\[|"\$S)"#);
+    is_data(name)
+        && named.is_match(&base)
+        && text().is_some_and(|text| !template.is_match(&text) && !page_data.is_match(&text))
 }
 
 fn is_private_key(name: &str, head: Head<'_>) -> bool {
@@ -240,6 +253,14 @@ mod tests {
             ("ada_accessKeys.csv", "", true),
             ("terraform.tfstate.backup", "", true),
             ("deployment.yaml", "project:\n  inputs: {a: b}", true),
+            ("secrets.json", r#"{"a": "x9#!kQ", "b": "${<%{{"}"#, true),
+            ("auth.json", r#"{"github-oauth": {"github.com": "word"}}"#, true),
+            (".next/.secrets/token", "", true),
+            ("auth.json", r#"{"bearer": "Token type"}"#, false),
+            ("secrets.yml", "key: ${env:KEY}", false),
+            (".next/server/app/forgot-password", "", false),
+            (".output/server/chunks/routes/api/token", "", false),
+            ("docs/secrets.txt", "1:\"$Sreact.fragment\"", false),
             ("deployment.yaml", "kind: Deployment", false),
             ("cacert.pem", &bundle, false),
             ("key.pem", "-----BEGIN PUBLIC KEY-----", false),

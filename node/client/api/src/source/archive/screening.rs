@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use serde_json::Value;
 use whisp_plan::{
     paths::file_name,
     secret_files::{IGNORE_FILE, has_variables},
@@ -138,7 +139,13 @@ impl Archive {
             Ok(())
         };
         values.iter().try_for_each(|value| check("", value))?;
-        for (name, entry) in self.entries.iter().filter(|(name, _)| references::is_searched(name)) {
+        // What a command or `package.json` starts runs, even from a directory such as `scripts`.
+        let main = self.main_module();
+        let is_started = |name: &str| {
+            let words = values.iter().flat_map(|value| value.split_whitespace());
+            words.chain(main.as_deref()).any(|word| word.trim_start_matches("./") == name)
+        };
+        for (name, entry) in self.entries.iter().filter(|(name, _)| references::is_searched(name) || is_started(name)) {
             if let Entry::File(file) = entry
                 && let Ok(text) = text::read(&file.path, MAX_SOURCE_BYTES)
             {
@@ -146,6 +153,12 @@ impl Archive {
             }
         }
         Ok(())
+    }
+
+    fn main_module(&self) -> Option<String> {
+        let Entry::File(file) = self.entries.get("package.json")? else { return None };
+        let package: Value = serde_json::from_str(&text::read(&file.path, MAX_SOURCE_BYTES).ok()?).ok()?;
+        package["main"].as_str().map(str::to_owned)
     }
 
     /// Returns the names of the files that had tokens.

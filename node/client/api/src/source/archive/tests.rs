@@ -231,3 +231,18 @@ mod slow {
         assert_eq!(list().unwrap().files[0].content.size, 37 << 20);
     }
 }
+
+#[test]
+fn a_main_module_among_scripts_cannot_name_a_withheld_file() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("scripts")).unwrap();
+    fs::write(folder.path().join("scripts/main.js"), "readFileSync('id_rsa')").unwrap();
+    fs::write(folder.path().join("id_rsa"), "").unwrap();
+    for (main, is_refused) in [("./scripts/main.js", true), ("index.js", false)] {
+        fs::write(folder.path().join("package.json"), format!(r#"{{"main": "{main}"}}"#)).unwrap();
+        let mut archive = Archive::default();
+        archive.add(folder.path(), "").unwrap();
+        let error = archive.finish().err().map(|error| error.to_string()).unwrap_or_default();
+        assert_eq!(error.contains("scripts/main.js:1 names"), is_refused, "{error}");
+    }
+}
