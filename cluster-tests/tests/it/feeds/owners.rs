@@ -89,7 +89,8 @@ fn feeds_continue_while_their_namespace_has_an_unblocked_user() {
 
     let warned = warnings(&node, "delete", "third");
     assert!(warned.contains(&format!("deleted, because their namespace has no user left: {all}")), "{warned}");
-    let stranger = Api::new(node.address(), &add_user(&node, "third"));
+    let inherits = ["user", "create", "third", "--namespace", "tester", "--inherit"];
+    let stranger = Api::new(node.address(), &node.command(&inherits));
     assert_eq!(post_event(&node), 404);
     for trigger in ["hook", "tick", "watch"] {
         wait_for_deletion(&stranger, trigger, "the namespace's last user was deleted");
