@@ -38,13 +38,13 @@ function withTaggedOutput(run) {
 function withOwnVariables(env) {
     return new Proxy(env, {
         get(_, name) {
-            const [request, member] = locate(name) ?? [];
-            return request ? request[member] : env[name];
+            const own = locate(name);
+            return own ? own.request[own.member] : Reflect.get(env, name);
         },
         set(_, name, value) {
-            const [request, member] = locate(name) ?? [];
-            if (request) request[member] = String(value);
-            else env[name] = value;
+            const own = locate(name);
+            if (!own) return Reflect.set(env, name, value);
+            own.request[own.member] = String(value);
             return true;
         },
     });
@@ -52,12 +52,12 @@ function withOwnVariables(env) {
 
 /**
  * @param {string | symbol} name of a variable
- * @returns {[Request, string] | undefined} the running activation's request and its member, if they supply the variable
+ * @returns {{ request: Request, member: string } | undefined} the running activation's request and its member, if they supply the variable
  */
 function locate(name) {
     if (typeof name !== 'string' || !name.startsWith(PREFIX)) return undefined;
     const [request, member] = [currentRequest.getStore(), name.slice(PREFIX.length).toLowerCase()];
-    return typeof request?.[member] === 'string' ? [request, member] : undefined;
+    return typeof request?.[member] === 'string' ? { request, member } : undefined;
 }
 
 /** @typedef {(error?: Error) => void} Callback */
