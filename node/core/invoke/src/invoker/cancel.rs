@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::ProposeError;
 
 use super::Invoker;
-use crate::context::ListActive;
+use crate::{context::ListActive, tasks::annotated};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to record accepted work that it has stopped, before the shard records it without logs.
@@ -98,7 +98,10 @@ impl Invoker {
                 groups.propose_shard(groups.shard_of(namespace), op).await?;
             }
             match self.active(query_for(namespace, target.root.id)).await?.pop() {
-                None => break,
+                None => match self.next_attempt(namespace, target.current.id).await? {
+                    Some(next) => target = next,
+                    None => break,
+                },
                 Some(_) if elapsed >= CONFIRM_TIMEOUT && awaits_node && !is_held => {
                     return Ok(Cancellation::Unreachable);
                 }
@@ -151,6 +154,14 @@ impl Invoker {
                 Outcome::Pending => Err(Cancellation::NotFound),
             });
         }
+    }
+
+    /// The unfinished attempt that follows `id`. A node may still list an attempt that its shard has ended, and does not
+    /// know its root, so a search by that root misses the next one.
+    async fn next_attempt(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<Active>, ProposeError> {
+        let Outcome::Ended(record) = self.activations().outcome(namespace, id).await? else { return Ok(None) };
+        let Some(next) = annotated(&record, NEXT_ATTEMPT) else { return Ok(None) };
+        Ok(self.active(query_for(namespace, next)).await?.pop())
     }
 
     /// Finds out how `target`, which is no longer active, has ended. The record of a blocking call may take a moment.
