@@ -29,7 +29,7 @@ crate::patterns! {
                 | (?:^|/)(?:test_[^/]*|conftest\.py)$ | [._](?:test|spec)\.\w+$";
     TOOLING = r"(?ix)(?:^|[/._-])(?:deploy\w*|publish|release|setup|gen|generate\w*|dev|local|compose|docker\w*|serverless|manifest
                 |helm|charts|k8s|ansible|terraform|package|composer|pyproject|tsconfig|pom|buildspec|cloudbuild)[/._-]";
-    READS = r"(?i)(?:read_?(?:file|text|bytes|all|to_string)\w*|\bopen|file_get_contents|\brequire|\bread)\(|--env-file[ =]";
+    READS = r"(?i)(?:read_?(?:file|text|bytes|all|to_string)\w*|\bopen|file_get_contents|\brequire|\bread)\(";
     TOLERATES_ABSENCE = r"(?i)exists|is_?file|\btry\b|\brescue\b";
 }
 
@@ -117,8 +117,7 @@ mod tests {
             ("store.p12", "application.properties", "key-store=classpath:store.p12", Some(1)),
             ("key.pem", "Procfile", "web: serve --key /app/key.pem", Some(1)),
             ("key.pem", "config/general.json", r#"{"key": "key.pem"}"#, Some(1)),
-            (".env.production", "Procfile", "web: node --env-file=.env.production a.js", Some(1)),
-            (".env", "Procfile", "web: node --env-file-if-exists=.env a.js", None),
+            (".env", "Procfile", "web: node --env-file=.env a.js", None),
             ("data/shop.sql", "index.html", r#"<a href="/data/shop.sql?v=1">"#, Some(1)),
             ("key.pem", "a.js", "// 'key.pem'\n/*\n'key.pem' */ a() // 'key.pem'\nlog('no key.pem')", None),
             ("key.pem", "a.py", "'''\nopen('key.pem')\n'''\n# 'key.pem'", None),
