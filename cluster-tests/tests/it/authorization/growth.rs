@@ -35,6 +35,7 @@ const REASONS: &[(&str, &str)] = &[
     ("DELETE ~/dead-letters", "it deletes every dead letter"),
     ("GET /api/v1/state/containers/{namespace}/data", "it returns every key"),
     ("DELETE /api/v1/state/containers/{namespace}?matchData=*", "it deletes every key"),
+    ("POST /users/purge", "it searches other namespaces' triggers for the namespace's feeds"),
     ("POST /cluster/verify", "it compares all data"),
     ("POST /backup", "it returns all data"),
 ];
