@@ -136,7 +136,7 @@ fn a_site_publishes_nothing_that_its_deployment_uses() {
     let finished = user.run(&words("deploy -m shop/shop.yaml -d shop/production.yaml -P shop/values.json"));
     let status = |(name, _): (&str, &str)| client(&node, "shop", "").get(&format!("//{name}")).status;
     assert_eq!((private.map(status), public.map(status)), ([404; 6], [200; 3]), "{finished:#?}");
-    for named in ["the site lacks price.js, production.yaml, ", "the site lacks production.props;"] {
+    for named in ["the site lacks price.js, production.yaml, ", "the upload lacks production.props;"] {
         assert!(finished.stderr.contains(named), "{finished:#?}");
     }
 
