@@ -1,8 +1,11 @@
 //! A Docker engine that cannot enforce a limit. A mock stands in for the engine, so no container runs.
 
+mod firewall;
+
 use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::net::{UnixListener, UnixStream},
+    path::Path,
     thread,
     time::Duration,
 };
@@ -15,8 +18,19 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Starts an engine whose network has `labels`.
+fn start_engine(socket: &Path, info: Value, labels: Value) {
+    let listener = UnixListener::bind(socket).expect("a socket");
+    thread::spawn(move || {
+        for connection in listener.incoming().flatten() {
+            let (info, labels) = (info.clone(), labels.clone());
+            thread::spawn(move || serve(&connection, &info, &labels));
+        }
+    });
+}
+
 /// Answers the calls that a node makes when it starts.
-fn serve(connection: &UnixStream, info: &Value) {
+fn serve(connection: &UnixStream, info: &Value, labels: &Value) {
     let (mut reader, mut writer) = (BufReader::new(connection), connection);
     loop {
         let head: Vec<_> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
@@ -27,7 +41,7 @@ fn serve(connection: &UnixStream, info: &Value) {
             info.clone()
         } else if request.contains("/networks/") {
             let options = json!({ "com.docker.network.bridge.enable_icc": "false" });
-            json!({ "Options": options, "IPAM": { "Config": [{ "Gateway": "127.0.0.1" }] } })
+            json!({ "Options": options, "Labels": labels, "IPAM": { "Config": [{ "Gateway": "127.0.0.1" }] } })
         } else {
             json!([])
         };
@@ -52,14 +66,10 @@ fn an_engine_that_does_not_tell_its_limits_is_reported_too() {
 fn assert_is_reported(info: Value, cause: &str) {
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("engine.sock");
-    let listener = UnixListener::bind(&socket).expect("a socket");
-    thread::spawn(move || {
-        for connection in listener.incoming().flatten() {
-            let info = info.clone();
-            thread::spawn(move || serve(&connection, &info));
-        }
-    });
-    let config = format!("[containers]\nprewarm = []\n[containers.docker]\nsocket = {socket:?}\nnetwork = 'mock'\n");
+    start_engine(&socket, info, json!({}));
+    let config = format!(
+        "[containers]\nprewarm = []\n[containers.docker]\nsocket = {socket:?}\nnetwork = 'mock'\nunsafe_no_firewall = true\n"
+    );
     let node = TestNode::start(program(), Options { backend: "docker", config, ..Options::default() });
 
     wait::until(TIMEOUT, "the warning", || {

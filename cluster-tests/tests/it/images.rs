@@ -7,6 +7,7 @@ use std::{
     process::Command,
     sync::{Arc, Mutex},
     thread,
+    time::Duration,
 };
 
 use cluster_tests::{
@@ -81,6 +82,7 @@ fn kinds_run_in_images_from_a_private_registry_and_survive_its_loss() {
     let untrusting = format!(
         "dev = true\n[containers]\nprewarm = []\n\
          [containers.docker]\nruntimes_registry = '{0}'\nuser_images_registry = '{0}'\ncredentials = {credentials:?}\n\
+         shared_private_images = ['{0}/openwhisk']\n\
          [images]\nenabled = true\nkinds = ['php', 'python:3.11', 'go']\n",
         registry.address
     );
@@ -127,6 +129,43 @@ fn kinds_run_in_images_from_a_private_registry_and_survive_its_loss() {
     node.start_again();
     invoke_all(&node);
     assert_eq!(node.metric("node_image_pulls_total"), 0.0);
+    node.stop();
+}
+
+#[test]
+fn users_run_only_the_private_images_that_the_operator_shares() {
+    let Some(mut registry) = Registry::start() else { return };
+    let image = Image::python(&[]);
+    for name in ["team/app:1", "secret/app:1"] {
+        registry.push(name, &image);
+    }
+    let credentials = tempfile::NamedTempFile::new().unwrap();
+    registry.write_credentials(credentials.path());
+    registry.require_login();
+    let address = registry.address;
+    let config = format!(
+        "dev = true\ncontainers.prewarm = []\nimages = {{ enabled = true, insecure_registries = ['{address}'] }}\n\
+         containers.docker.credentials = {:?}\n",
+        credentials.path()
+    );
+    let mut undecided = TestNode::new(program(), Options { config: config.clone(), ..Options::default() });
+    undecided.launch();
+    assert!(!undecided.ended(Duration::from_secs(60)).success());
+    assert!(undecided.log().contains("containers.docker.shared_private_images: is required"), "{}", undecided.log());
+
+    let mut node = start(format!("{config}containers.docker.shared_private_images = ['{address}/team']"));
+    // The operator may pull it, and the cached copy is no way around the rule.
+    node.command(&["image", "pull", &format!("{address}/secret/app:1")]);
+    let result = |image: &str, action: &str| {
+        put_blackbox(&node, action, &format!("{address}/{image}"));
+        node.api().invoke_to_record(action, &json!({}))["response"]["result"].take()
+    };
+    let pinned = format!("secret/app@{}", image.manifest().digest);
+    for refused in [result("secret/app:1", "tagged"), result(&pinned, "pinned")] {
+        assert!(refused["error"].to_string().contains("containers.docker.shared_private_images"), "{refused}");
+    }
+    let shared = result("team/app:1", "shared");
+    assert!(shared["root"].is_array(), "{shared}");
     node.stop();
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Services {
     /// `metrics.on_api`.
     pub serves_metrics: bool,
     pub monitors: super::Monitors,
-    /// `None` without a TLS listener.
+    /// `None` with `http.unsafe_public_plain_http`.
     pub plain_http: Option<super::PlainHttp>,
 }
 

@@ -43,6 +43,7 @@ pub(crate) enum ApiHost {
 pub(crate) struct Raw {
     pub backend: Option<BackendChoice>,
     pub unsafe_no_sandbox: Option<bool>,
+    unsafe_no_nftables: bool,
     pub memory: Option<HumanSize>,
     run_buffer: Option<usize>,
     creations: Option<usize>,
@@ -115,6 +116,7 @@ impl Raw {
             return Err(ConfigError::invalid("containers.mtu", format!("must be {} to {}", MTUS.start(), MTUS.end())));
         }
         options.mtu = self.mtu;
+        options.may_lack_nftables = self.unsafe_no_nftables;
         Ok(options)
     }
 
@@ -214,8 +216,11 @@ impl Raw {
     }
 }
 
-/// Refuses the settings that the rest of `config` would defeat, and keeps the node's listeners out of the allowed networks.
+/// Refuses the settings that the rest of `config` would defeat, and closes the node's listeners to containers.
 pub(super) fn complete(config: &mut NodeConfig) -> Result<(), ConfigError> {
+    // A development node has no tenants, and must start on any developer's machine.
+    config.process.network.may_lack_nftables |= config.dev;
+    config.containers.docker.unsafe_no_firewall |= config.dev;
     let (containers, process) = (&config.containers, &mut config.process);
     let access = &mut process.network.access;
     let is_docker = containers.backend == BackendChoice::Docker;
@@ -230,9 +235,6 @@ pub(super) fn complete(config: &mut NodeConfig) -> Result<(), ConfigError> {
         if is_set && containers.unsafe_no_sandbox && !is_docker {
             return Err(ConfigError::invalid(key, "needs the sandbox, which --unsafe-no-sandbox disables"));
         }
-    }
-    if access.is_empty() {
-        return Ok(());
     }
     let listeners = [
         ("cluster.addr", config.cluster.addr),
@@ -313,6 +315,15 @@ mod tests {
             assert!(options(wrong).unwrap_err().contains(&key), "{wrong}");
         }
         assert!(options("dns = ['::1', '::2', '::3', '::4']").unwrap_err().contains("at most 3"));
+    }
+
+    #[test]
+    fn only_development_mode_implies_the_unsafe_firewall_settings() {
+        for (text, expected) in [("", false), ("dev = true", true)] {
+            let config = config::tests::parse(text).unwrap();
+            let accepted = [config.process.network.may_lack_nftables, config.containers.docker.unsafe_no_firewall];
+            assert_eq!(accepted, [expected; 2], "{text}");
+        }
     }
 
     #[test]

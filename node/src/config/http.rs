@@ -40,6 +40,7 @@ pub(crate) struct Raw {
     body_timeout: Option<HumanDuration>,
     trusted_proxies: Vec<String>,
     trusted_headers: Vec<String>,
+    unsafe_public_plain_http: bool,
     shutdown_delay: Option<HumanDuration>,
     public_url: Option<String>,
     apps_domain: Option<String>,
@@ -53,6 +54,8 @@ pub struct Proxy {
     pub trusted_proxies: Vec<IpNetwork>,
     /// The further `X-Forwarded-*` headers that apps get from those peers, in lower case.
     pub(crate) trusted_headers: Vec<String>,
+    /// Take credentials in plain HTTP from public peers too, although they are not trusted proxies.
+    pub(crate) unsafe_public_plain_http: bool,
     /// How long a stopping node keeps serving after `/ready` turns 503. Default `None`: until the load balancers that
     /// poll `/ready` have noticed, which takes no time if there are none.
     pub shutdown_delay: Option<Duration>,
@@ -66,7 +69,12 @@ impl Raw {
         if shutdown_delay.is_some_and(|delay| delay > MAX_SHUTDOWN_DELAY) {
             return Err(ConfigError::invalid("http.shutdown_delay", "must be at most 1h"));
         }
-        Ok(Proxy { trusted_proxies, trusted_headers: self.trusted_headers()?, shutdown_delay })
+        Ok(Proxy {
+            trusted_proxies,
+            trusted_headers: self.trusted_headers()?,
+            unsafe_public_plain_http: self.unsafe_public_plain_http,
+            shutdown_delay,
+        })
     }
 
     fn trusted_headers(&self) -> Result<Vec<String>, ConfigError> {
@@ -161,7 +169,7 @@ mod tests {
         let trusted_proxies = vec!["10.0.0.0/8".parse().unwrap(), "::1".parse().unwrap()];
         assert_eq!(
             proxy("trusted_proxies = ['10.0.0.0/8', '::1']\nshutdown_delay = '0s'"),
-            Ok(Proxy { trusted_proxies, trusted_headers: Vec::new(), shutdown_delay: Some(Duration::ZERO) })
+            Ok(Proxy { trusted_proxies, shutdown_delay: Some(Duration::ZERO), ..Proxy::default() })
         );
         assert!(proxy("trusted_proxies = ['lb']").unwrap_err().starts_with("http.trusted_proxies: \"lb\" is not"));
         assert_eq!(proxy("shutdown_delay = '61m'").unwrap_err(), "http.shutdown_delay: must be at most 1h");

@@ -38,6 +38,7 @@ pub(crate) async fn start(
         options.api_port = Some(api_addr.port());
         options.denied_networks.clone_from(&config.containers.denied_networks);
         options.access.clone_from(&config.process.network.access);
+        options.may_lack_nftables = config.process.network.may_lack_nftables;
         options.code_cache = config.process.code_cache;
         options.min_free_disk = Some(config.min_free_disk);
         options.max_image_size = Some(config.process.image_settings.max_size);
@@ -153,6 +154,7 @@ fn docker_config(config: &NodeConfig, manifest: &Manifest) -> DockerConfig {
         socket: docker.socket,
         data_dir: config.data_dir.clone(),
         network: docker.network,
+        unsafe_no_firewall: docker.unsafe_no_firewall,
         dns: docker.dns,
         dns_search: docker.dns_search,
         dns_options: docker.dns_options,
@@ -162,6 +164,7 @@ fn docker_config(config: &NodeConfig, manifest: &Manifest) -> DockerConfig {
             runtimes_registry: docker.runtimes_registry,
             user_images_registry: docker.user_images_registry,
             local_images_prefix: docker.local_images_prefix,
+            shared: docker.shared_private_images,
             ..ImageConfig::new(manifest)
         },
         extra_args: docker.extra_args,

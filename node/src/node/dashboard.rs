@@ -50,8 +50,8 @@ impl Bound {
         tracing::info!(%url, "serving the dashboard");
         if !self.is_encrypted && !self.address.ip().is_loopback() {
             tracing::warn!(
-                "the dashboard uses plain HTTP: remote users send their keys unencrypted and cannot use admin tokens; \
-                 set tls.addr, or put an HTTPS proxy in front"
+                "the dashboard uses plain HTTP: it takes no admin tokens from other machines, and by default refuses \
+                 public addresses; set tls.addr, or put an HTTPS proxy in front"
             );
         }
         let dashboard = Dashboard { api_url: api_url.to_owned(), is_dev: self.is_dev };

@@ -99,7 +99,8 @@ pub(super) fn start(
         usage: features.usage,
         serves_metrics: config.metrics.on_api,
         monitors: api::Monitors::new(config),
-        plain_http: config.tls.is_some().then(|| api::PlainHttp { containers_gateway: execution.backend.gateway() }),
+        plain_http: (!config.proxy.unsafe_public_plain_http)
+            .then(|| api::PlainHttp { containers_gateway: execution.backend.gateway() }),
     };
     let state = ApiState {
         entities: execution.entities.clone(),

@@ -87,6 +87,7 @@ fn config(data_dir: &Path) -> DockerConfig {
         socket: SOCKET.to_owned(),
         data_dir: data_dir.to_owned(),
         network: None,
+        unsafe_no_firewall: false,
         dns: Vec::new(),
         dns_search: Vec::new(),
         dns_options: Vec::new(),

@@ -53,7 +53,7 @@ fn create_keyed_api(node: &TestNode) -> String {
 }
 
 #[test]
-fn a_node_with_tls_takes_no_credential_in_plain_http_from_a_public_address() {
+fn a_node_takes_no_credential_in_plain_http_from_a_public_address() {
     on_own_machine(|| {
         let config = format!("http.trusted_proxies = ['{PROXY}']\ndashboard.addr = '127.0.0.1:3280'\n");
         let mut node = start(&format!("{config}{LISTENER}"));
@@ -105,11 +105,15 @@ fn a_node_with_tls_takes_no_credential_in_plain_http_from_a_public_address() {
             assert_eq!(reply.0, status, "from {from} with {client} and {scheme}");
         }
 
-        // Without TLS there is no other way to send a key.
-        node.stop();
-        node.configure(&config);
-        node.start_again();
-        assert_eq!(curl(PUBLIC, &format!("http://{}/api/v1/namespaces", node.address()), &["-u", &key]).0, 200);
+        // A node without TLS has the same rule, which only its operator lifts.
+        for (setting, status) in [("", 403), ("http.unsafe_public_plain_http = true", 200)] {
+            node.stop();
+            node.configure(&format!("{config}{setting}"));
+            node.start_again();
+            let url = format!("http://{}/api/v1/namespaces", node.address());
+            assert_eq!([PUBLIC, PRIVATE, PROXY].map(|from| curl(from, &url, &["-u", &key]).0), [status, 200, 200]);
+            assert_eq!(curl(PUBLIC, "http://127.0.0.1:3280/dashboard/", &[]).0, status, "{setting}");
+        }
     });
 }
 

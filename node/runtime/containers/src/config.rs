@@ -125,6 +125,8 @@ pub struct Docker {
     pub socket: String,
     /// An existing network. Default: the node creates one that isolates containers from each other.
     pub network: Option<String>,
+    /// Start even if the node cannot load its firewall rules. Default: only in development mode.
+    pub unsafe_no_firewall: bool,
     /// Name servers of containers, domains to search, and options of the resolver. Default: the engine's.
     pub dns: Vec<String>,
     pub dns_search: Vec<String>,
@@ -140,6 +142,8 @@ pub struct Docker {
     pub local_images_prefix: Option<String>,
     /// A `config.json` from `docker login`, whose `auths` are reread for each pull. Default: none.
     pub credentials: Option<PathBuf>,
+    /// What users may run from the registries of `credentials`.
+    pub shared_private_images: crate::backend::docker::SharedImages,
     /// Extra `docker run` flags (without `--`) and their values, for all containers. Default: none.
     pub extra_args: BTreeMap<String, Vec<String>>,
 }

@@ -53,6 +53,9 @@ pub struct NetworkOptions {
     /// If pasta does not work on this host, sandboxes start without a network and the node warns. For development.
     #[doc(hidden)]
     pub is_optional: bool,
+    /// A root node starts with only its iptables chains, which a firewall reload removes for a while.
+    #[doc(hidden)]
+    pub may_lack_nftables: bool,
 }
 
 impl NetworkOptions {
@@ -110,7 +113,8 @@ impl Connectivity {
     ) -> Result<Self, SandboxError> {
         let config = &SandboxConfig { network: options.subnet.or(config.network), ..config.clone() };
         let (denied, allowed) = (config.denied_networks.clone(), options.allowed.clone());
-        let policy = Policy { denied, allowed, access: options.access.clone() };
+        let policy =
+            Policy { denied, allowed, access: options.access.clone(), may_lack_nftables: options.may_lack_nftables };
         let resolver = Arc::new(Resolver::new(&options.dns));
         let proxy_relays =
             options.proxy.clone().map(|proxy| SandboxRelays::new(proxy, policy.clone(), Arc::clone(&resolver)));

@@ -6,7 +6,8 @@
 //! | iptables chains | a crash of the node | firewall reloads, after which the node restores them |
 //!
 //! Either copy isolates containers by itself. Only the iptables copy can admit their traffic on a host whose iptables
-//! policy is `DROP`, and only the nftables copy can make a blocked connection fail at once.
+//! policy is `DROP`, and only the nftables copy can make a blocked connection fail at once. A node needs both to start,
+//! unless its operator accepts the gap that a reload then opens.
 
 mod bridge;
 mod conflicts;
@@ -36,6 +37,31 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 10;
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+const IPTABLES_REMEDY: &str = "install iptables and load the kernel modules for NAT and conntrack";
+const TABLE_REMEDY: &str = "load the modules nf_tables, nft_fib_ipv4, nft_ct, nft_chain_nat and nft_masq, or accept that \
+     with containers.unsafe_no_nftables = true";
+
+/// Why the rules were not loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum FirewallError {
+    #[error(transparent)]
+    Iptables(#[from] io::Error),
+    #[error(
+        "the kernel refused the node's nftables table ({0}), without which a firewall reload lets actions reach the host \
+         and cloud metadata services"
+    )]
+    Table(io::Error),
+}
+
+impl FirewallError {
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::Iptables(_) => IPTABLES_REMEDY,
+            Self::Table(_) => TABLE_REMEDY,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Firewall {
     /// Prefix of the iptables chains.
@@ -58,10 +84,18 @@ pub(crate) struct Firewall {
 
 impl Firewall {
     /// Loads `chains`, replacing those that a crashed node of this `name` left.
-    pub(crate) fn start(name: &str, containers: Containers, chains: Vec<Chain>) -> io::Result<Self> {
+    pub(crate) fn start(name: &str, containers: Containers, chains: Vec<Chain>) -> Result<Self, FirewallError> {
         let is_legacy = iptables::is_legacy()?;
         let table = Table::owned(name).and_then(|mut table| table.load(&chains).map(|()| table));
         iptables::install(name, &chains).inspect_err(|_| drop(iptables::remove(name)))?;
+        // Checked second, because iptables gives the better reason if the node may not change the firewall at all.
+        let table = match table {
+            Err(error) if !containers.policy.may_lack_nftables => {
+                Self::remove_chains(name);
+                return Err(FirewallError::Table(error));
+            }
+            table => table,
+        };
         let mut firewall = Self {
             name: name.to_owned(),
             containers,

@@ -92,7 +92,7 @@ pub use destination::Destination;
 #[doc(hidden)]
 pub use disk::{DiskOptions, ScratchDisks};
 #[doc(hidden)]
-pub use firewall::BridgeFirewall;
+pub use firewall::{BridgeFirewall, FirewallError};
 #[doc(hidden)]
 pub use gauges::{Level, ResourceGauges, ResourceLevels};
 pub use handle::Sandbox;

@@ -34,7 +34,6 @@ const LOG_TARGET: &str = "node::containers::backend::sandbox::network";
 pub(crate) const COMMON_PREFIX: &str = "wsk";
 
 const SUBNET_REMEDY: &str = "set containers.network to an unused IPv4 network such as 192.168.192.0/18";
-const FIREWALL_REMEDY: &str = "install iptables and load the kernel modules for NAT and conntrack";
 const FORWARDING_REMEDY: &str = "set the sysctl net.ipv4.ip_forward to 1";
 
 /// The firewall, gateway and addresses of one node's containers.
@@ -154,7 +153,8 @@ impl HostChanges {
         let forwarding = Forwarding::new(subnet, interface_prefix(name))
             .map_err(SandboxError::step("open the network namespace"))?;
         let chains = containers.sandbox_chains(subnet);
-        let firewall = Firewall::start(name, containers, chains).map_err(missing(FIREWALL_REMEDY))?;
+        let firewall = Firewall::start(name, containers, chains)
+            .map_err(|error| missing(error.remedy())(io::Error::other(error)))?;
         let mut changes = Self { firewall, forwarding };
         match changes.forwarding.ensure() {
             Ok(()) => Ok(changes),

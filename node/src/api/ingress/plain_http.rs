@@ -1,4 +1,4 @@
-//! A node with TLS takes no credential that has crossed the internet in plain HTTP.
+//! A node takes no credential that has crossed the internet in plain HTTP, unless its operator accepts that.
 //!
 //! The refusal cannot undo the exposure. It makes a wrong URL fail at its first use, instead of leaking at every one.
 //! Admin tokens and the tokens of containers have stricter rules of their own.
@@ -25,9 +25,10 @@ use crate::{
 
 pub(in crate::api) const REFUSAL: &str = "This server takes no keys or tokens over plain HTTP from public addresses, because \
     others can read them on the way. Use its https:// address, and replace any key that you have sent. A proxy that ends \
-    TLS must be listed in http.trusted_proxies, and must not send X-Forwarded-Proto: http.";
+    TLS must be listed in http.trusted_proxies, and must not send X-Forwarded-Proto: http. An operator turns on HTTPS \
+    with tls.addr, or accepts the risk with http.unsafe_public_plain_http.";
 
-/// Decides which requests of a node with TLS others may have read.
+/// Decides which requests others may have read.
 pub(crate) struct PlainHttp {
     /// The address at which containers reach the node. Their network may have any range.
     pub containers_gateway: Option<IpAddr>,

@@ -14,13 +14,13 @@ const LOCAL: &str = "
     cluster: addr advertise_addr join bootstrap_expect token leave_on_stop isolated_serving
     containers: backend unsafe_no_sandbox memory run_buffer creations pause_grace idle_timeout runtimes_manifest
     containers: prewarm_interval mtu scratch network dns api_host code_cache max_code_size prewarm docker
-    containers: pip_index_url npm_registry_url go_proxy_url maven_repository_url cargo_index_url
+    containers: pip_index_url npm_registry_url go_proxy_url maven_repository_url cargo_index_url unsafe_no_nftables
     dashboard: addr tls
     development: host_network inspect
     egress: network max_workers proxy no_proxy proxy_hosts
     feeds: connector_memory
     http: api_addr workers connections_per_worker keep_alive head_timeout body_timeout trusted_proxies trusted_headers
-    http: shutdown_delay
+    http: shutdown_delay unsafe_public_plain_http
     images: kinds cache max_size pull_timeout insecure_registries ca_file
     logs: max_size
     metrics: addr max_functions on_api allowed_networks

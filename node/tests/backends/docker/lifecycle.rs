@@ -166,7 +166,10 @@ async fn an_inherited_address_is_not_connected_to() {
     let Some(engine) = Engine::find() else { return };
     let image = Image::nodejs(engine);
     let Network(name) = &Network::for_one(engine);
-    let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| config.network = Some(name.clone())).await;
+    let fixture = Fixture::with(engine, &[("nodejs:20", &image)], |config| {
+        (config.network, config.unsafe_no_firewall) = (Some(name.clone()), true);
+    })
+    .await;
     let warnings = fixture.backend.warnings();
     assert!(warnings.iter().any(|warning| warning.contains("can reach each other")), "{warnings:?}");
     let unprotected =

@@ -197,7 +197,12 @@ async fn registries_are_told_the_credentials_that_are_in_the_file_now() {
     let write = |text: String| std::fs::write(&file, text).expect("a file");
     let auths = |key: String, pair: &str| json!({"auths": {key: {"auth": pair}}}).to_string();
     write(auths("other.example".to_owned(), &pair));
-    let fixture = Fixture::with(engine, &[], |config| config.credentials = Some(file.clone())).await;
+    let fixture = Fixture::with(engine, &[], |config| {
+        config.credentials = Some(file.clone());
+        config.images.shared =
+            node::containers::backend::docker::SharedImages::new(vec!["*".to_owned()]).expect("a valid list");
+    })
+    .await;
     let create = async || {
         let container = fixture.create("blackbox", Some(&image.name)).await.map_err(|error| error.to_string())?;
         container.destroy().await;

@@ -7,6 +7,7 @@
 //! | `docker/images.rs` | image resolution and pull policy |
 //! | `docker/loads.rs`, `docker/unprivileged.rs` | uploaded images, and the user that runs them |
 //! | `docker/credentials.rs` | registry credentials |
+//! | `docker/private_images.rs` | which images users may run with those credentials |
 //! | `docker/arguments.rs` | container creation arguments |
 //! | `docker/extra.rs` | the operator's extra arguments |
 //! | `docker/limits.rs` | the limits that the engine cannot enforce |
@@ -42,6 +43,7 @@ mod logs;
 mod memory;
 mod metrics;
 mod network;
+pub(super) mod private_images;
 mod removal;
 mod unprivileged;
 
@@ -84,6 +86,7 @@ pub use self::{
     extra::{ExtraArguments, ExtraError},
     images::{ImageConfig, ManagedImage},
     metrics::DockerMetrics,
+    private_images::SharedImages,
 };
 use super::{
     Backend, Container, ContainerRequest, ContainerSpec, CreateError, PrefetchOutcome,
@@ -143,6 +146,8 @@ pub struct DockerConfig {
     pub data_dir: PathBuf,
     /// An existing network. If `None`, the node creates one.
     pub network: Option<String>,
+    /// Start even if the node cannot load its firewall rules.
+    pub unsafe_no_firewall: bool,
     pub dns: Vec<String>,
     pub dns_search: Vec<String>,
     pub dns_options: Vec<String>,
@@ -170,6 +175,9 @@ pub struct DockerOptions {
     pub denied_networks: Vec<Ipv4Subnet>,
     #[doc(hidden)]
     pub access: Access,
+    /// As in [`whisp_sandbox::NetworkOptions`].
+    #[doc(hidden)]
+    pub may_lack_nftables: bool,
     /// Default: that of the host's route to the internet, at most 1500.
     #[doc(hidden)]
     pub mtu: Option<u32>,
@@ -275,7 +283,7 @@ impl DockerBackend {
         let large_files = LargeFiles::open(&state_dir, options.code_cache, reserve).map_err(inaccessible)?;
         let loads = Loads::start(engine.clone(), ownership.identity.clone(), options.max_image_size).await;
         let network = Network::start(engine.clone(), config.network, ownership.clone(), options.mtu).await?;
-        let firewall = match Firewall::start(&network, options, &config.dns).await {
+        let firewall = match Firewall::start(&network, options, &config.dns, config.unsafe_no_firewall).await {
             Ok(firewall) => firewall,
             Err(reason) => {
                 network.remove().await?;
@@ -336,6 +344,7 @@ impl Shared {
     ) -> Result<DockerContainer, CreateFailure> {
         let ContainerRequest { mut spec, workload, .. } = request;
         let (image, _held) = self.image_of(&spec).await?;
+        self.images.shared.admit(&image, self.pulls.credentials()).await?;
         let pulled = if image.always_pulled { self.pulls.pull(&image.name).await } else { Ok(()) };
         match &pulled {
             Err(error) if !error.is_refusal() => return Err(CreateError::Platform(error.to_string()).into()),

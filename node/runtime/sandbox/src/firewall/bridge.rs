@@ -5,7 +5,7 @@ use std::{io, net::Ipv4Addr, sync::Arc};
 use parking_lot::Mutex;
 
 use super::{
-    Firewall,
+    Firewall, FirewallError,
     rules::{Containers, Interfaces, Policy, forbidden},
 };
 use crate::{
@@ -48,17 +48,19 @@ impl BridgeFirewall {
     /// in a blocked network.
     ///
     /// # Errors
-    /// If iptables is missing or refuses, as it does for users other than root.
+    /// If iptables is missing or refuses, as it does for users other than root, or if the kernel refuses the nftables
+    /// table without `may_lack_nftables`.
     pub fn start(
         name: &str,
         (interface, gateway): (&str, Ipv4Addr),
         api_port: Option<u16>,
         (denied, access): (Vec<Ipv4Subnet>, Access),
         name_servers: Vec<Ipv4Addr>,
-    ) -> io::Result<Self> {
+        may_lack_nftables: bool,
+    ) -> Result<Self, FirewallError> {
         let interfaces = Interfaces::Named(interface.to_owned());
-        let containers =
-            Containers { interfaces, gateway, api_port, policy: Policy { denied, access, allowed: Vec::new() } };
+        let policy = Policy { denied, access, allowed: Vec::new(), may_lack_nftables };
+        let containers = Containers { interfaces, gateway, api_port, policy };
         let chains = containers.bridge_chains(&or_those_of_the_host(&name_servers));
         let firewall = Firewall::start(name, containers.clone(), chains)?;
         let warnings = Mutex::new(firewall.warnings());

@@ -109,6 +109,8 @@ pub(crate) struct Policy {
     /// Exceptions to every rule about destinations.
     pub allowed: Vec<Destination>,
     pub access: Access,
+    /// The iptables copy of the rules suffices.
+    pub may_lack_nftables: bool,
 }
 
 impl Policy {

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::{
     credentials::Credentials,
     engine::{Call, Engine, EngineError},
+    private_images::SharedImages,
 };
 use crate::{
     backend::{ContainerSpec, CreateError},
@@ -47,6 +48,7 @@ pub struct ImageConfig {
     pub user_images_registry: String,
     /// User images with this prefix use the local copy instead of being pulled for each container.
     pub local_images_prefix: Option<String>,
+    pub shared: SharedImages,
 }
 
 /// The image of one container.
@@ -61,6 +63,11 @@ pub(in crate::backend) struct Image {
 }
 
 impl Image {
+    /// Whether a user has named the image, and the operator has not offered it in the manifest or by the local prefix.
+    pub fn is_users_choice(&self) -> bool {
+        self.always_pulled
+    }
+
     /// Whether a failed pull is fatal: `latest` may have moved, so a cached copy cannot be used.
     pub fn must_be_pulled(&self) -> bool {
         self.always_pulled && matches!(tag(&self.name), None | Some("latest"))
@@ -170,6 +177,10 @@ pub(super) struct Pulls {
 impl Pulls {
     pub fn new(engine: Engine, credentials: Option<Credentials>) -> Self {
         Self { engine, credentials, running: Arc::default() }
+    }
+
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
     }
 
     /// Pulls the image `name`, or joins a pull in progress.

@@ -145,11 +145,11 @@ impl Loads {
         }
     }
 
-    /// Checks the local copy that would replace a failed pull of `name`. The engine also resolves prefixes of IDs, so a
-    /// name can lead to any image; an uploaded one counts as missing.
+    /// Checks the local copy that would replace a failed pull of `name`. The engine also resolves prefixes of IDs, which can
+    /// lead to any image, even a private one. Such a name counts as missing, and so does an uploaded image.
     pub(super) async fn check_local_copy(&self, name: &str) -> Result<(), CreateError> {
         match self.labels(name).await {
-            Ok(Some(labels)) if !labels.contains_key(OWNER_LABEL) => Ok(()),
+            Ok(Some(labels)) if !labels.contains_key(OWNER_LABEL) && !name.starts_with("sha256:") => Ok(()),
             Err(error) if !error.is_refusal() => Err(CreateError::Platform(error.to_string())),
             _ => Err(CreateError::Developer(messages::image_pull_error(name))),
         }

@@ -179,6 +179,7 @@ impl Images {
         if let Some(uploaded) = spec.uploaded_image() {
             return Ok((image, self.load(uploaded).await?));
         }
+        self.names.shared.admit(&image, self.store.puller().credentials.as_ref()).await?;
         let cached = self.obtain(&image).await;
         if !image.is_user_image {
             self.note_outcome(&request.prefixed_kind(), cached.as_ref().err());

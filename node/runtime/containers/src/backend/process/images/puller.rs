@@ -47,7 +47,7 @@ pub(super) enum Layers<'a> {
 
 pub(super) struct Puller {
     settings: ImageSettings,
-    credentials: Option<Credentials>,
+    pub credentials: Option<Credentials>,
     egress: Egress,
     host: Arc<SandboxHost>,
     /// The path of `whisp` inside sandboxes.
