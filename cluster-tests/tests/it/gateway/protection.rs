@@ -128,6 +128,46 @@ fn each_kind_of_protection_keeps_an_api() {
 }
 
 #[test]
+fn an_operation_that_is_created_again_has_its_own_policies() {
+    let node = start("");
+    let (owner, user) = (node.api(), ClientCommand::new(&node));
+    let (deletion, creation) = ("api delete /shop /items get", "api create /shop /items get echo");
+    let set_own = |mut policies: Value, member: &str, value: Value| {
+        policies["paths"] = export(&owner, "")[0]["paths"].take();
+        policies["paths"]["/items"]["get"][member] = value;
+        set_policies(&owner, &policies);
+    };
+
+    println!("a limit of the only operation is the API's only policy");
+    add_items(&owner);
+    set_own(json!({}), "x-ibm-rate-limit", json!([{ "rate": 1, "unit": "day" }]));
+    assert!(output_of(&user, deletion).contains(KEPT));
+    assert!(output_of(&user, creation).contains("GET /items has the policies that it had"));
+    assert_eq!([call(&node, ""), call(&node, "")], [200, 429]);
+
+    println!("the operation requires another key than the API");
+    delete(&owner, "");
+    add_items(&owner);
+    add(&owner, "/shop", "GET /other", "echo", "json").expect(200);
+    let mut policies = key_policy();
+    policies["securityDefinitions"]["staff"] = json!({ "type": "apiKey", "name": "x-staff-key" });
+    policies["security"] = json!([{ "key": [] }]);
+    set_own(policies, "security", json!([{ "staff": [] }]));
+    let key = issue_key(&owner);
+    assert!(output_of(&user, deletion).contains("The own policies of GET /items apply again"));
+    output_of(&user, creation);
+    let as_staff = anyone(&node).with_header("x-staff-key", &key).get("//api/tester/shop/items").status;
+    assert_eq!([call(&node, &key), as_staff], [401, 200]);
+
+    println!("no other operation takes its requests to the same action");
+    let refusal = "Requests for GET /items would reach the same action";
+    assert!(user.fails(1, &["api", "create", "/shop", "/items/new", "get", "echo"]).contains(refusal));
+    add(&owner, "/shop", "GET /", "echo", "json").expect(200);
+    assert!(user.fails(1, &["api", "delete", "/shop", "/items"]).contains(refusal));
+    assert_eq!(call(&node, &key), 401);
+}
+
+#[test]
 fn pruning_keeps_the_keys_and_undeploy_deletes_them() {
     let node = start("");
     let (owner, user) = (node.api(), ClientCommand::new(&node));

@@ -1,7 +1,7 @@
 //! Reads the operations of a gateway's Swagger documents, and moves such documents between hosts and namespaces.
 
 use serde_json::Value;
-use whisp_api_spec::swagger::{ANY, ANY_KEY, OWN_URL};
+use whisp_api_spec::swagger::{ANY, ANY_KEY, OWN_URL, protection};
 
 use crate::project::{DEFAULT_PACKAGE, in_package, route_name};
 
@@ -26,6 +26,13 @@ pub(crate) fn operations(document: &Value) -> impl Iterator<Item = Operation<'_>
             Operation { name: route_name(method, base_path, path), path, method, body, document }
         })
     })
+}
+
+/// The [`operations`] in the order in which the gateway lets them be deleted.
+pub(crate) fn operations_to_delete(document: &Value) -> Vec<Operation<'_>> {
+    let mut operations: Vec<_> = operations(document).collect();
+    operations.sort_by_key(|operation| protection::deletion_order(operation.body));
+    operations
 }
 
 impl Operation<'_> {

@@ -35,7 +35,7 @@ pub fn preview(
                 Some(swagger) => storable(&swagger, &namespace).map(|_| swagger)?,
                 None => edit::new_document(&paths::base_path(&api)?, title.as_ref().unwrap_or(&api), &endpoint),
             };
-            edit::add(&mut swagger, &endpoint);
+            protection::add_operation(&mut swagger, &endpoint, &namespace)?;
             swagger
         }
     };

@@ -149,20 +149,20 @@ impl Gateway {
                     (base_path, swagger)
                 }
             };
-            edit::add(&mut swagger, &endpoint);
+            let restored = protection::add_operation(&mut swagger, &endpoint, &apis.namespace)?;
             apis.check_kept_targets(gateway, &base_path, &swagger)?;
             let (txn, of_addresses) = apis.put(gateway, &swagger)?;
             let definitions =
                 apis.definition(gateway, &base_path).zip(Definition::compile(&swagger, &apis.namespace).ok());
             let warnings = definitions.map(|(before, after)| protection::replacement_warnings(&before, &after));
-            let warnings = [warnings.unwrap_or_default(), of_addresses].concat();
+            let warnings = [Vec::from_iter(restored), warnings.unwrap_or_default(), of_addresses].concat();
             Ok((txn, (Exported { base_path, swagger: swagger.to_string() }, warnings)))
         })
         .await
     }
 
     /// Deletes an API, a path or an operation of the caller's namespace. An API ends with its last operation, unless it has
-    /// keys, shares or policies. Returns warnings about such an API, and about policies that ended.
+    /// keys, shares or policies. Returns warnings about such an API, and about the policies that are kept.
     ///
     /// # Errors
     /// As [`Self::create`].
@@ -397,13 +397,16 @@ impl StoredApis {
         let mut after = before.clone();
         edit::remove(&mut after, path, method)?;
         self.check_kept_targets(gateway, split_key(key).1, &after)?;
-        let mut warnings = Vec::new();
+        if !protection::has_operations(&after) {
+            protection::keep_credentials(&before, &mut after);
+        }
+        let mut warnings = Vec::from_iter(protection::keep_deleted(&before, &mut after));
         // Only an API with a key policy can gain a key or a share, so none can appear in an API that is deleted here.
         let (txn, of_addresses) = if protection::has_operations(&after) {
             protection::check_remaining(&before, &after)?;
+            protection::check_rerouted(&before, &after, &self.namespace)?;
             self.put(gateway, &after)?
         } else if protection::has_api_policies(&after) || policy::has_keys_or_shares(groups, &id)? {
-            protection::keep_credentials(&before, &mut after);
             let base_path = split_key(key).1;
             warnings.push(format!(
                 "The API {base_path} has no operations left, but keeps its keys and policies. To end those too, run \
@@ -413,7 +416,6 @@ impl StoredApis {
         } else {
             self.delete_with_warnings(gateway, entry)?
         };
-        warnings.extend(protection::deletion_warning(&before, &after));
         warnings.extend(of_addresses);
         Ok((txn, warnings))
     }

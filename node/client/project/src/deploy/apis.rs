@@ -30,7 +30,11 @@ impl Planner<'_> {
                 ("action", stored.action_in(&host.namespace).as_ref() != Some(&route.action.name)),
                 ("response", stored.response() != Some(route.response.as_str())),
                 ("secret", as_text(stored.secret().clone()) != as_text(route.secret.clone())),
-                ("own-url", stored.own_url() != route.own_url),
+                // The gateway keeps `closed` unless a route says otherwise.
+                (
+                    "own-url",
+                    stored.own_url().filter(|state| route.own_url.is_some() || *state != "closed") != route.own_url,
+                ),
             ];
             differences.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()).collect()
         });

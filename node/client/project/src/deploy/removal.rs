@@ -132,7 +132,7 @@ impl Remover<'_> {
                 continue;
             }
             let first_step = self.plan.steps.len();
-            for operation in swagger::operations(&api.document) {
+            for operation in swagger::operations_to_delete(&api.document) {
                 let action = operation.action_in(&self.host.namespace);
                 let annotations = action.as_ref().and_then(|name| actions.get(name)).map(Stored::annotation_map);
                 let owner = api_owner.or_else(|| marker::owner(annotations.as_ref()?));

@@ -54,13 +54,15 @@ pub fn new_document(base_path: &str, title: &str, first: &Endpoint) -> Value {
 }
 
 /// Adds `endpoint`, or points the operation with its path and method at the new action. The operation keeps its other
-/// members, so that replacing an action does not lift a policy. Only [`OWN_URL`] is replaced, as it concerns the action.
-pub fn add(swagger: &mut Value, endpoint: &Endpoint) {
+/// members, so that replacing an action does not lift a policy. Only an open [`OWN_URL`] ends, as it concerns the
+/// action. A new operation gets `policies` as members.
+pub(crate) fn add(swagger: &mut Value, endpoint: &Endpoint, mut policies: Map<String, Value>) {
     let Endpoint { path, method, action, response_type, .. } = endpoint;
     let path = &stored_path(swagger, path);
     let (verb, mut operation) = take(swagger, path, method).unwrap_or_else(|| {
         let verb = if *method == ANY { ANY_KEY.to_owned() } else { method.to_lowercase() };
-        (verb, json!({ "responses": { "default": { "description": "Default response" } } }))
+        policies.insert("responses".to_owned(), json!({ "default": { "description": "Default response" } }));
+        (verb, policies.into())
     });
     let id = new_id(&mut taken_ids(swagger), method, path);
     let url = action_url(&endpoint.origin, action, *response_type);
@@ -74,7 +76,7 @@ pub fn add(swagger: &mut Value, endpoint: &Endpoint) {
         operation[PROTECT_PARAMETERS] = protects.into();
     }
     if let Some(members) = operation.as_object_mut() {
-        members.remove(OWN_URL);
+        members.retain(|name, value| name != OWN_URL || *value == OwnUrl::Closed.as_str());
         members.extend(endpoint.own_url.map(|own_url| (OWN_URL.to_owned(), own_url.as_str().into())));
     }
     swagger["paths"][path][verb] = operation;

@@ -1,28 +1,66 @@
 //! Decides which policies outlast a change of an API, and words the warnings about those that end.
 //!
-//! The policies at the top of a document belong to the API, and outlast its operations. An operation's own policies are
-//! deleted with it.
+//! The policies at the top of a document belong to the API, and outlast its operations. An operation's own policies come
+//! back with it if it is deleted and created again.
 
+mod deleted;
 mod dropped;
 mod replacement;
+mod rerouting;
 
 use std::collections::BTreeMap;
 
+use protocol::EntityName;
 use serde_json::{Map, Value};
 
+use self::deleted::DELETED;
 pub use self::{
+    deleted::keep_deleted,
     dropped::{check_dropped_security, state_security},
     replacement::replacement_warnings,
+    rerouting::check_rerouted,
 };
-use super::{is_extension, is_operation, operation_method};
+use super::{
+    edit::{self, Endpoint},
+    is_extension, is_operation, operation_method,
+};
 use crate::policy::{ApiPolicy, LIMIT_FIELDS};
 
 /// A warning names at most this many operations.
 const MAX_NAMED: usize = 5;
 
-/// Whether the document defines credentials, or limits the rate of the API as a whole.
+/// Whether the document defines credentials, limits the rate of the API as a whole, or keeps a deleted operation's policies.
 pub fn has_api_policies(swagger: &Value) -> bool {
-    swagger["securityDefinitions"].as_object().is_some_and(|definitions| !definitions.is_empty()) || has_limits(swagger)
+    ["securityDefinitions", DELETED].iter().any(|name| members(&swagger[name]).next().is_some()) || has_limits(swagger)
+}
+
+/// Adds `endpoint` with the policies that it had when it was deleted. Returns the notice about those.
+///
+/// # Errors
+/// The text for the caller, if requests would be less protected than they were.
+pub fn add_operation(
+    swagger: &mut Value,
+    endpoint: &Endpoint,
+    namespace: &EntityName,
+) -> Result<Option<String>, String> {
+    let (before, name) = (swagger.clone(), operation_name(&endpoint.path, endpoint.method));
+    let policies = deleted::take_policies(swagger, endpoint)?;
+    let is_restored = !policies.is_empty();
+    edit::add(swagger, endpoint, policies);
+    if is_restored && let Err(cause) = ApiPolicy::parse(swagger) {
+        return Err(format!(
+            "The policies that {name} had before its deletion no longer fit the API: {cause} Correct or remove \
+             '{DELETED}' in the API's document."
+        ));
+    }
+    check_rerouted(&before, swagger, namespace)?;
+    Ok(is_restored.then(|| format!("{name} has the policies that it had before its deletion.")))
+}
+
+/// Sorts the least protected operations first. If several are deleted in that order, none takes over another's requests.
+pub fn deletion_order(operation: &Value) -> impl Ord + use<> {
+    let security = &operation["security"];
+    (security.is_null() || requires_credentials(security), security.is_array(), has_limits(operation))
 }
 
 pub fn has_operations(swagger: &Value) -> bool {
@@ -60,21 +98,6 @@ pub fn keep_credentials(before: &Value, emptied: &mut Value) {
             *emptied = changed;
         }
     }
-}
-
-/// The warning about the policies of the operations that are in `before` and not in `after`.
-pub fn deletion_warning(before: &Value, after: &Value) -> Option<String> {
-    let remaining = operations(after);
-    let had_own_policy = |operation: &Value| {
-        let security = &operation["security"];
-        has_limits(operation) || (requires_credentials(security) && *security != after["security"])
-    };
-    let deleted = operations(before).into_iter().filter(|(name, _)| !remaining.contains_key(name));
-    let names: Vec<String> = deleted.filter(|(_, operation)| had_own_policy(operation)).map(|(name, _)| name).collect();
-    Some(format!(
-        "The own policies of {} were deleted too. A new operation gets only the API's policies.",
-        list(&names)?
-    ))
 }
 
 /// The document's operations by names such as `GET /books`.
@@ -123,7 +146,7 @@ mod tests {
     use serde_json::json;
 
     use super::{
-        super::{Definition, edit},
+        super::{ANY, Definition, OWN_URL, PROTECT_PARAMETERS, ResponseType},
         *,
     };
 
@@ -166,7 +189,7 @@ mod tests {
             assert!(has_api_policies(&emptied) && !has_operations(&emptied));
             keep_credentials(&before, &mut emptied);
             assert!(compile(&emptied).policy.inherited().requires_credentials(), "{emptied}");
-            assert_eq!(deletion_warning(&before, &emptied), None);
+            assert_eq!(keep_deleted(&before, &mut emptied), None);
         }
     }
 
@@ -177,22 +200,104 @@ mod tests {
         assert!(!has(json!({ "securityDefinitions": {}, "security": [], "x-ibm-rate-limit": [] })));
     }
 
-    #[test]
-    fn a_deletion_names_the_operations_whose_own_policies_end() {
-        let item = json!({
-            "get": { "security": [] },
-            "post": { "security": [{ "a": [] }] },
-            "put": { "x-ibm-rate-limit": limits() },
-        });
-        let before = document(json!({ "securityDefinitions": { "a": key("x-a") } }), item);
-        let warning = |verb| {
-            let mut after = before.clone();
-            edit::remove(&mut after, "/a", verb).unwrap();
-            deletion_warning(&before, &after)
+    /// An API that requires a token, and whose `paths` all lead to the action `a`.
+    fn with_login(mut paths: Value) -> Value {
+        let items = paths.as_object_mut().unwrap().values_mut();
+        for operation in items.flat_map(|item| item.as_object_mut().unwrap().values_mut()) {
+            operation["x-openwhisk"] = json!({ "url": "/api/v1/web/me/default/a.http" });
+        }
+        let login = json!({ "type": "oauth2", "x-issuer": "https://id.example", "x-audience": "a" });
+        let mut swagger = document(json!({ "securityDefinitions": { "l": login } }), json!({}));
+        swagger["paths"] = paths;
+        swagger
+    }
+
+    fn scoped(scope: &str) -> Value {
+        json!({ "security": [{ "l": [scope] }] })
+    }
+
+    fn delete(swagger: &mut Value, path: &str, verb: Option<&str>) -> Result<Option<String>, String> {
+        let before = swagger.clone();
+        edit::remove(swagger, path, verb)?;
+        check_rerouted(&before, swagger, &EntityName::new("me").unwrap())?;
+        Ok(keep_deleted(&before, swagger))
+    }
+
+    /// Returns the operation.
+    fn create(swagger: &mut Value, method: &'static str, path: &str, action: &str) -> Result<Value, String> {
+        let endpoint = Endpoint {
+            path: path.to_owned(),
+            method,
+            parameters: Value::Null,
+            action: protocol::FullyQualifiedName::parse(&format!("/me/{action}")).unwrap(),
+            response_type: ResponseType::Http,
+            secret: Value::Null,
+            origin: String::new(),
+            own_url: None,
+            credentials: Value::Null,
+            protects_parameters: None,
         };
-        assert_eq!(warning(Some("get")), None);
-        assert!(warning(Some("put")).unwrap().contains("of PUT /a were"));
-        assert!(warning(None).unwrap().contains("of POST /a, PUT /a were"));
+        add_operation(swagger, &endpoint, &EntityName::new("me").unwrap())?;
+        compile(swagger);
+        Ok(operations(swagger)[&operation_name(path, method)].clone())
+    }
+
+    #[test]
+    fn an_operation_comes_back_with_its_own_policies() {
+        let own = json!({
+            "security": [{ "l": ["admin"] }], "x-ibm-rate-limit": limits(), OWN_URL: "closed", PROTECT_PARAMETERS: true,
+        });
+        let mut deleted =
+            with_login(json!({ "/a/{id+}": { "get": own, "put": { "security": [] } }, "/b": { "get": {} } }));
+        (deleted[OWN_URL], deleted[PROTECT_PARAMETERS]) = (json!("open"), json!(false));
+        let has_all = |operation: Value| members(&own).all(|(name, value)| operation[name] == *value);
+        assert!(has_all(create(&mut deleted, "GET", "/a/{id+}", "a").unwrap()), "an operation that is replaced");
+        assert!(delete(&mut deleted, "/a/{id+}", None).unwrap().unwrap().contains("of GET /a/{id+} apply again"));
+
+        for (method, path) in [("GET", "/a/{id+}"), ("GET", "a/{key+}/"), (ANY, "/a/{id+}")] {
+            let mut swagger = deleted.clone();
+            assert!(has_all(create(&mut swagger, method, path, "b").unwrap()), "{method} {path}");
+            assert_eq!(swagger[DELETED].is_null(), method != ANY);
+        }
+        for (method, path) in [("PUT", "/a/{id+}"), ("GET", "/c")] {
+            assert!(create(&mut deleted.clone(), method, path, "b").unwrap()["security"].is_null(), "{method} {path}");
+        }
+
+        let imported = with_login(json!({ "/a/{id+}": { "get": {} } }));
+        assert!(check_dropped_security(&deleted, &imported).unwrap_err().contains("GET /a/{id+}"));
+    }
+
+    #[test]
+    fn policies_that_cannot_come_back_refuse_the_operation() {
+        let mut swagger =
+            with_login(json!({ "/a": { "get": scoped("read"), "put": scoped("write") }, "/b": { "get": {} } }));
+        delete(&mut swagger, "/a", None).unwrap();
+        assert!(create(&mut swagger.clone(), ANY, "/a", "a").unwrap_err().contains("had different policies"));
+        swagger["securityDefinitions"] = json!({ "k": key("x-k") });
+        assert!(create(&mut swagger.clone(), "GET", "/a", "a").unwrap_err().contains("no longer fit"));
+        swagger[DELETED] = json!("");
+        assert!(create(&mut swagger, "GET", "/a", "a").unwrap()["security"].is_null());
+    }
+
+    #[test]
+    fn no_edit_leads_requests_around_their_policy() {
+        let (limited, public) = (json!({ "x-ibm-rate-limit": limits() }), json!({ "security": [] }));
+        for (inner, outer) in
+            [(scoped("admin"), json!({})), (scoped("admin"), scoped("read")), (limited, json!({})), (json!({}), public)]
+        {
+            let mut swagger =
+                with_login(json!({ "/a": { "get": outer }, "/a/b": { "get": inner }, "/c": { "get": {} } }));
+            assert!(delete(&mut swagger.clone(), "/a/b", None).unwrap_err().contains("Delete GET /a first"), "{inner}");
+            assert!(outer["security"] == scoped("read")["security"] || deletion_order(&outer) < deletion_order(&inner));
+            create(&mut swagger, "GET", "/a", "other").unwrap();
+            delete(&mut swagger, "/a/b", None).unwrap();
+        }
+        let swagger = with_login(json!({ "/a": { "x-whisp-any-method": scoped("admin") } }));
+        for (method, path) in [("GET", "/a"), ("POST", "/a/b")] {
+            assert!(create(&mut swagger.clone(), method, path, "a").unwrap_err().contains("Requests for ANY /a would"));
+            create(&mut swagger.clone(), method, path, "other").unwrap();
+        }
+        create(&mut swagger.clone(), "GET", "/b", "a").unwrap();
     }
 
     #[test]

@@ -23,7 +23,7 @@ fn endpoint(method: &'static str, path: &str, action: &str, secret: Value) -> En
 
 fn document(endpoints: &[Endpoint]) -> Value {
     let mut swagger = edit::new_document("/shop", "Shop", &endpoint("GET", "/", "/me/a", Value::Null));
-    endpoints.iter().for_each(|endpoint| edit::add(&mut swagger, endpoint));
+    endpoints.iter().for_each(|endpoint| edit::add(&mut swagger, endpoint, Map::new()));
     swagger
 }
 
@@ -72,7 +72,7 @@ fn edits_touch_only_their_operation() {
     ]);
     let limit = json!([{ "rate": 1, "unit": "minute", "units": 1 }]);
     swagger["paths"]["/a/{id}"]["get"]["x-ibm-rate-limit"] = limit.clone();
-    edit::add(&mut swagger, &endpoint("GET", "/a/{id}", "/me/four", Value::Null));
+    edit::add(&mut swagger, &endpoint("GET", "/a/{id}", "/me/four", Value::Null), Map::new());
     assert_eq!(summary(&swagger), ["GET /a/id me/two []", "PUT /a/id me/three []", "GET /a/{id} me/four []"]);
     assert_eq!(swagger["paths"]["/a/{id}"]["get"]["x-ibm-rate-limit"], limit);
 
@@ -140,7 +140,7 @@ fn paths_get_a_leading_slash() {
         assert_eq!(summary(&both), [if path == "time" { "PUT /time" } else { "GET time" }]);
     }
     let mut old = old;
-    edit::add(&mut old, &endpoint("GET", "/time", "/me/a", Value::Null));
+    edit::add(&mut old, &endpoint("GET", "/time", "/me/a", Value::Null), Map::new());
     assert_eq!(summary(&old), ["GET /", "GET /a", "GET /time me/a []"]);
 }
 
@@ -214,7 +214,7 @@ fn whatever_compiles_can_be_edited() {
             *swagger.pointer_mut(pointer).unwrap() = value;
             if let Ok(definition) = compile(&swagger) {
                 edit::complete(&mut swagger, &definition, "");
-                edit::add(&mut swagger, &endpoint("GET", "/a", "/me/b", Value::Null));
+                edit::add(&mut swagger, &endpoint("GET", "/a", "/me/b", Value::Null), Map::new());
                 assert!(summary(&swagger).contains(&"GET /a me/b []".to_owned()), "{pointer}: {swagger}");
                 edit::remove(&mut swagger, "/a", None).unwrap();
                 edited += 1;
@@ -240,7 +240,7 @@ fn any_has_one_stored_spelling_and_keeps_its_policy() {
             assert_eq!(summary(&swagger), ["ANY /{proxy+} me/app []"]);
             assert_eq!(swagger["paths"]["/{proxy+}"][ANY_KEY]["x-openwhisk"]["action"], "app");
 
-            edit::add(&mut swagger, &endpoint(ANY, "/{proxy+}", "/me/other", Value::Null));
+            edit::add(&mut swagger, &endpoint(ANY, "/{proxy+}", "/me/other", Value::Null), Map::new());
             assert_eq!(summary(&swagger), ["ANY /{proxy+} me/other []"]);
             assert!(compile(&swagger).unwrap().operations[0].policy.requires_credentials());
             edit::remove(&mut swagger, "/{proxy+}", Some("any")).unwrap();
@@ -295,11 +295,11 @@ fn a_new_operation_protects_parameters_unless_the_document_decides() {
     assert_eq!(protected(&swagger), ["GET /b"]);
 
     swagger[PROTECT_PARAMETERS] = json!(false);
-    edit::add(&mut swagger, &protecting("/a"));
+    edit::add(&mut swagger, &protecting("/a"), Map::new());
     assert_eq!(protected(&swagger), ["GET /b"]);
 
     (swagger[PROTECT_PARAMETERS], swagger["paths"]["/b"]["get"][PROTECT_PARAMETERS]) = (json!(true), json!(false));
-    edit::add(&mut swagger, &protecting("/b"));
+    edit::add(&mut swagger, &protecting("/b"), Map::new());
     assert_eq!(protected(&swagger), ["GET /a"]);
 
     swagger[PROTECT_PARAMETERS] = json!("yes");

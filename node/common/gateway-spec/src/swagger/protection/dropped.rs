@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{list, members, operation_name, operations};
+use super::{DELETED, list, members, operation_name, operations};
 
 /// Refuses `after` if it admits more callers than `before` to an operation for which it states no `security`.
 ///
@@ -47,20 +47,17 @@ fn weakened(before: &Value, after: &Value) -> Vec<String> {
     let (earlier, inherited) = (operations(before), inherited(after));
     let is_weakened = |own: &Vec<Value>| {
         let is_defined = own.iter().flat_map(members).any(|(name, _)| !after["securityDefinitions"][name].is_null());
-        let satisfies_own = |given: &Value| own.iter().any(|required| satisfies(given, required));
-        let is_kept =
-            if inherited.is_empty() { satisfies_own(&Value::Null) } else { inherited.iter().all(satisfies_own) };
-        is_defined && !is_kept
+        is_defined && !implies(&inherited, own)
     };
     let has_dropped = |(name, operation): &(String, &Value)| {
-        let own = earlier.get(name).and_then(|earlier| earlier["security"].as_array());
+        let own = earlier.get(name).copied().unwrap_or(&before[DELETED][name])["security"].as_array();
         operation["security"].is_null() && (ends_all && !own.is_some_and(Vec::is_empty) || own.is_some_and(is_weakened))
     };
     operations(after).into_iter().filter(has_dropped).map(|(name, _)| name).collect()
 }
 
 /// The `security` of an operation that states none.
-fn inherited(swagger: &Value) -> Vec<Value> {
+pub(super) fn inherited(swagger: &Value) -> Vec<Value> {
     let all: Map<_, _> = members(&swagger["securityDefinitions"]).map(|(name, _)| (name.clone(), json!([]))).collect();
     swagger["security"].as_array().cloned().unwrap_or_else(|| vec![all.into()])
 }
@@ -71,6 +68,12 @@ fn is_silent(swagger: &Value) -> bool {
 
 fn has_definitions(swagger: &Value) -> bool {
     members(&swagger["securityDefinitions"]).next().is_some()
+}
+
+/// Whether every caller whom the `security` list `given` admits is also admitted by `required`.
+pub(super) fn implies(given: &[Value], required: &[Value]) -> bool {
+    let is_admitted = |given: &Value| required.is_empty() || required.iter().any(|required| satisfies(given, required));
+    if given.is_empty() { is_admitted(&Value::Null) } else { given.iter().all(is_admitted) }
 }
 
 /// Whether a caller who meets the entry `given` of a `security` list also meets `required`.

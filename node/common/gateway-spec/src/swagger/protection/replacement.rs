@@ -17,9 +17,7 @@ type Strength = fn(&OperationPolicy) -> usize;
 
 /// The warnings about the operations that lose their credentials, scopes or rate limits if `after` replaces `before`.
 pub fn replacement_warnings(before: &Definition, after: &Definition) -> Vec<String> {
-    let samples = before.operations.iter().chain(&after.operations).flat_map(sample_requests);
-    let routed = samples.filter_map(|request| Some((route(before, &request), route(after, &request)?)));
-    let routed: Vec<(Option<&Operation>, &Operation)> = routed.collect();
+    let routed = routed_samples(before, after);
     let losers = |strength: Strength| -> BTreeSet<&str> {
         let weakened = routed.iter().filter(|(earlier, operation)| match earlier {
             Some(earlier) => strength(&earlier.policy) > strength(&operation.policy),
@@ -42,6 +40,15 @@ pub fn replacement_warnings(before: &Definition, after: &Definition) -> Vec<Stri
         listed(&unlimited).map(|names| format!("ends the rate limits of {names}")),
     ];
     warnings.into_iter().flatten().map(|change| format!("The new document of {} {change}.", after.base_path)).collect()
+}
+
+/// For each sample request that `after` serves, its operation in `before` and in `after`.
+pub(super) fn routed_samples<'a>(
+    before: &'a Definition,
+    after: &'a Definition,
+) -> Vec<(Option<&'a Operation>, &'a Operation)> {
+    let samples = before.operations.iter().chain(&after.operations).flat_map(sample_requests);
+    samples.filter_map(|request| Some((route(before, &request), route(after, &request)?))).collect()
 }
 
 struct SampleRequest {
