@@ -149,6 +149,42 @@ fn a_site_is_not_deployed_without_a_rule_that_hides_files() {
 }
 
 #[test]
+fn a_site_is_not_deployed_without_its_security_headers() {
+    let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    let headers = "/*\n  X-Frame-Options: DENY\n";
+    user.write("site/index.html", "page");
+    user.write("site/_headers", headers);
+    let build = |files: &str| {
+        let command = format!("mkdir out && cp {files} out");
+        user.run(&["app", "deploy", "site", "site", "--build", &command, "--static", "out"])
+    };
+    let run = build("index.html");
+    assert!(
+        run.code != 0 && run.stderr.contains("_headers:2: the line is not applied: the build does not"),
+        "{run:#?}"
+    );
+
+    for (path, text, problem) in [
+        ("dist/_headers", "X-Frame-Options: DENY", "dist/_headers:1: "),
+        ("dist/_redirects", "/docs/ /404.html 404", "dist/_redirects:1: "),
+        ("_headers", headers, "Whisp reads only `dist/_headers`"),
+        ("vercel.json", "{", "vercel.json is not valid JSON"),
+        ("netlify.toml", "[[headers]]\nfor = '/*'\nvalues.X-Frame-Options = 'DENY'", "the headers for `/*`"),
+    ] {
+        let by_api = site(pages("page").file(path, 0o644, text), json!({ "dir": "dist" }));
+        let refusal = api.put("/actions/site", &by_api).expect(400)["error"].to_string();
+        assert!(refusal.contains(problem), "{refusal}");
+    }
+    api.get("/actions/site").expect(404);
+
+    let excluded = pages("page").file("vercel.json", 0o644, "{").file(".whispignore", 0o644, "vercel.json");
+    deploy(&api, "excluded", &site(excluded, json!({ "dir": "dist" })));
+    assert_eq!(build("index.html _headers").code, 0);
+    assert_eq!(Visitor::new(node.address(), "site").get("/").headers()["x-frame-options"], "DENY");
+}
+
+#[test]
 fn a_site_publishes_a_dump_only_by_its_name() {
     let node = TestNode::start(program(), Options { config: CONFIG.to_owned(), ..Options::default() });
     let user = ClientCommand::new(&node);

@@ -4,7 +4,7 @@
 use protocol::app::{App, Form};
 
 use crate::{
-    paths::{file_name, parent},
+    paths::{file_name, join, parent},
     secret_files::decoded,
 };
 
@@ -31,6 +31,14 @@ pub fn refusal<'a>(
     ))
 }
 
+/// Where the author of the site in `dir` may keep the `_headers` and `_redirects` that are meant for it: in the
+/// directories above it, and in those of theirs that builds read.
+pub fn source_directories(dir: &str) -> Vec<String> {
+    let above = std::iter::successors(Some(parent(dir)), |it| (*it != ".").then(|| parent(it)));
+    let names = || [".", "src"].into_iter().chain(COPIED_DIRECTORIES);
+    above.flat_map(|above| names().map(move |name| join(above, name))).filter(|it| it != dir).collect()
+}
+
 /// Returns the number of the line that asks for a login.
 type Search = fn(&str) -> Option<usize>;
 
@@ -42,14 +50,16 @@ fn search_for(app: &App, path: &str) -> Option<Search> {
     let mut roots = served.chain(COPIED_DIRECTORIES.into_iter().filter(|_| is_site));
     let is_top = directory == "." || roots.clone().any(|root| is_within(root, directory));
     let is_served = is_top || roots.any(|root| is_within(directory, root));
+    let has_rules =
+        || is_top || app.files.iter().flat_map(|files| source_directories(&files.dir)).any(|it| it == directory);
     let search: Search = match file_name(path).to_lowercase().as_str() {
         ".htaccess" if is_served => in_htaccess,
         "web.config" if is_served => |text| line(text, |it| pattern!(r#"(?i)<deny\s|accessType="Deny""#).is_match(it)),
         ".htpasswd" if is_served => |_| Some(1),
+        "_headers" if has_rules() => |text| line(text, has_basic_auth),
+        "_redirects" if has_rules() => |text| line(text, |it| has_basic_auth(it) || has_access_condition(it)),
         _ if !is_top => return None,
         "staticfile.auth" => |_| Some(1),
-        "_headers" => |text| line(text, has_basic_auth),
-        "_redirects" => |text| line(text, |it| has_basic_auth(it) || has_access_condition(it)),
         "netlify.toml" => |text| {
             line(text, |it| pattern!(r#"(?i:basic-auth)["']?\s*=|\bRole["']?\s*=|\brole["']?\s*=\s*\["#).is_match(it))
         },
@@ -111,6 +121,9 @@ mod tests {
         for (path, text, line) in [
             ("web/dist/_headers", "/*\r\n  basic-auth: me:hunter2", Some(2)),
             ("_headers", "/*\r  Basic-Auth: me:hunter2", Some(2)),
+            ("src/_headers", "/*\n  Basic-Auth: me:hunter2", Some(2)),
+            ("web/public/_headers", "/*\n  Basic-Auth: me:hunter2", Some(2)),
+            ("examples/_headers", "/*\n  Basic-Auth: me:hunter2", None),
             ("public/_redirects", "/a /b\n/admin/* 200! Role=admin", Some(2)),
             ("_redirects", "/* /no 403! Country=au", Some(1)),
             ("web/netlify.toml", "[[headers]]\nfor = '/*'\nvalues.Basic-Auth = 'me:hunter2'\n[[", Some(3)),

@@ -153,7 +153,7 @@ impl HeaderParser {
 }
 
 /// Whether `line` is meant to begin a block. Indentation is optional, so it decides only about malformed lines.
-fn is_source(line: &str) -> bool {
+pub(crate) fn is_source(line: &str) -> bool {
     let first_word = line.split_whitespace().next().unwrap_or_default();
     let name = first_word.split(':').next().unwrap_or_default();
     let may_be_header = line.starts_with(char::is_whitespace) || line.starts_with('!') || line.contains(':');

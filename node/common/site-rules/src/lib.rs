@@ -9,6 +9,9 @@
 //! | `redirects.rs`, `headers.rs` | the two formats |
 //! | `cookies.rs` | the cookies that only the node sets |
 //! | `essential.rs` | the rules that a site must not be deployed without |
+//! | `project.rs` | rule files elsewhere in a project, which the site lacks |
+//! | `foreign.rs` | the rules in `netlify.toml` and `vercel.json` |
+//! | `served.rs` | the files that visitors never get |
 //! | `lines.rs` | decodes a file, and collects warnings about its lines |
 //! | `table.rs` | finds the rules for a URL |
 //! | `pattern.rs` | splats and placeholders |
@@ -17,11 +20,14 @@
 
 mod cookies;
 mod essential;
+mod foreign;
 mod headers;
 mod lines;
 mod pattern;
+mod project;
 mod redirects;
 mod request_url;
+mod served;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -29,15 +35,17 @@ mod tests;
 use self::lines::Problems;
 pub use self::{
     cookies::is_reserved_cookie,
-    essential::{is_essential_header, is_essential_redirect},
     headers::{HeaderChange, HeaderRules},
     lines::READ_LIMIT,
+    project::{Project, is_named_in},
     redirects::{RedirectRules, RuleAction, Shadowing},
     request_url::RequestUrl,
+    served::is_hidden,
 };
 
 pub const REDIRECTS_FILE: &str = "_redirects";
 pub const HEADERS_FILE: &str = "_headers";
+pub const RULE_FILES: [&str; 2] = [REDIRECTS_FILE, HEADERS_FILE];
 
 pub struct SiteRules {
     pub redirects: RedirectRules,
@@ -56,7 +64,8 @@ impl SiteRules {
         let has_page = |path: &str| {
             let Some(path) = request_url::decoded(path) else { return false };
             let stem = path.trim_matches('/');
-            ["", ".html", "/index.html"].iter().any(|end| has_file(format!("{stem}{end}").trim_start_matches('/')))
+            let is_served = |path: &str| has_file(path) && !is_hidden(path);
+            ["", ".html", "/index.html"].iter().any(|end| is_served(format!("{stem}{end}").trim_start_matches('/')))
         };
         let open = |name| lines::RuleFile::new(name, read(name).unwrap_or_default());
         let (redirects_file, headers_file) = (open(REDIRECTS_FILE), open(HEADERS_FILE));

@@ -11,7 +11,7 @@ const MAX_WARNINGS: usize = 100;
 const MAX_QUOTED_CHARS: usize = 80;
 
 pub(crate) struct RuleFile {
-    name: &'static str,
+    pub name: &'static str,
     text: String,
     is_truncated: bool,
 }
@@ -90,7 +90,7 @@ impl RuleFile {
         self.lines().take(MAX_LINES).map(|(_, line)| bytes(line) as u64).sum()
     }
 
-    fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..).zip(self.text.lines()).filter(|(_, line)| !matches!(line.trim_start().chars().next(), None | Some('#')))
     }
 }
@@ -107,7 +107,7 @@ pub(crate) fn check_text(line: &str) -> Result<(), LineProblem> {
 }
 
 /// Quotes only a leading path, because the rest of a line may hold a password or a build's secret.
-fn describe(line: &str) -> String {
+pub(crate) fn describe(line: &str) -> String {
     let Some(path) = line.split_whitespace().next().filter(|word| word.starts_with('/')) else {
         return "the line".to_owned();
     };

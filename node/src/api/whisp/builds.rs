@@ -271,8 +271,7 @@ fn check_site(built: &FinishedBuild, is_static_only: bool) -> Result<Vec<String>
     if is_static_only {
         refuse_server_files(&files, dir)?;
     }
-    let rules = read_rules(&files);
-    rules.refusal.map_or(Ok(rules.warnings), |refusal| Err(ApiError::bad_request(format!("{dir}/{refusal}."))))
+    Ok(read_rules(&files).warnings)
 }
 
 fn refuse_server_files(files: &[ListedFile<'_>], dir: &str) -> Result<(), ApiError> {

@@ -15,7 +15,7 @@ const MAX_ANCHOR_BYTES: u64 = 2 << 20;
 const ENTRY_BYTES: u64 = 80;
 /// More files of one type at the top of a project are data.
 const MAX_SOURCES_AT_TOP: usize = 100;
-const MANIFESTS: [&str; 4] = ["package.json", "requirements.txt", "METADATA", "MANIFEST.MF"];
+const MANIFESTS: [&str; 6] = ["package.json", "requirements.txt", "METADATA", "MANIFEST.MF", "_headers", "_redirects"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
@@ -75,7 +75,7 @@ fn group_of(path: &str) -> (&str, &str) {
     (top, file_name(path).rsplit_once('.').map_or("", |(_, extension)| extension))
 }
 
-/// Whether a file should stay although its group moves, because a plan may look for it in the zip.
+/// Whether a file should stay although its group moves, because a plan or a check may look for it in the zip.
 fn is_anchor(path: &str, group_size: usize) -> bool {
     let depth = path.matches('/').count();
     depth == 0 && group_size <= MAX_SOURCES_AT_TOP || depth <= 3 && MANIFESTS.contains(&file_name(path))
@@ -93,6 +93,8 @@ mod tests {
             ("tokenizer.json", 7 << 20, Bulk),
             ("model.onnx", LARGE_FILE_BYTES, Alone),
             ("src/lib.js", 100, Code),
+            ("dist/page", 5 << 20, Bulk),
+            ("dist/_headers", 100, Code),
             ("src/a.jpg", 5 << 20, Bulk),
             ("src/deep/b.jpg", 1, Bulk),
             ("node_modules/a/table.json", 5 << 20, Bulk),

@@ -16,6 +16,7 @@ use whisp_plan::{
     site_login, text,
 };
 use whisp_public_api::settings::{Annotated, Subject, protection};
+use whisp_site_rules::{Project, READ_LIMIT, SiteRules, is_named_in};
 
 use super::build::source_of;
 use crate::{EntityError, Source, rollouts::is_app};
@@ -64,7 +65,13 @@ pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> R
     {
         return Err(EntityError::bad_request(format!("The file {refusal}.")));
     }
-    let published = PublishedNames::of(&head(IGNORE_FILE, MAX_IGNORE_BYTES).and_then(text::decode).unwrap_or_default());
+    let ignore_file = head(IGNORE_FILE, MAX_IGNORE_BYTES).and_then(text::decode).unwrap_or_default();
+    if !app.no_web {
+        let project = Project { head: &head, is_excluded: &|path| is_named_in(&ignore_file, path) };
+        check_rules(&project, dir, &served, source.len() < code.len())
+            .map_err(|refusal| EntityError::bad_request(format!("{refusal}.")))?;
+    }
+    let published = PublishedNames::of(&ignore_file);
     let Some(file) = served.iter().find(|file| is_private(file) && !published.contains(&file.path)) else {
         return Ok(());
     };
@@ -74,6 +81,25 @@ pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> R
         join(dir.unwrap_or("."), &file.path).escape_debug(),
         file_name(&file.path).escape_debug()
     )))
+}
+
+/// Refuses a `project` with an essential rule that would not apply to the files `served` from `dir`.
+fn check_rules(
+    project: &Project<'_>,
+    dir: Option<&str>,
+    served: &[ListedFile<'_>],
+    is_built: bool,
+) -> Result<(), String> {
+    project.check_foreign(dir)?;
+    let Some(dir) = dir.filter(|_| !served.is_empty()) else { return Ok(()) };
+    let files: BTreeMap<&str, &ListedFile<'_>> = served.iter().map(|file| (file.path.as_str(), file)).collect();
+    let read = |name: &str| files.get(name)?.head(READ_LIMIT);
+    project.check_sources(dir, is_built, read)?;
+    match SiteRules::load(read, |path| files.contains_key(path)).refusal {
+        Some(refusal) if dir == "." => Err(refusal),
+        Some(refusal) => Err(format!("{dir}/{refusal}")),
+        None => Ok(()),
+    }
 }
 
 /// Nodes serve no dotfiles.

@@ -9,7 +9,7 @@ use flate2::{Compression, CrcReader, bufread::GzEncoder};
 use protocol::ByteSize;
 use sha2::{Digest, Sha256};
 use whisp_containers::runtime::archive::listing::{self, ListedFile};
-use whisp_site_rules::{HEADERS_FILE, READ_LIMIT, REDIRECTS_FILE, SiteRules};
+use whisp_site_rules::{READ_LIMIT, RULE_FILES, SiteRules, is_hidden};
 
 use super::{
     FilesError, Storage,
@@ -24,8 +24,6 @@ const MAX_SIZE: ByteSize = ByteSize::mib(1024);
 const MIN_COMPRESSED: u64 = 512;
 /// Deflate, without a name or a time (RFC 1952).
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
-/// At the top of a site, these configure its host, and may hold passwords.
-const CONTROL_FILES: [&str; 5] = [REDIRECTS_FILE, HEADERS_FILE, "netlify.toml", "vercel.json", "Staticfile.auth"];
 
 /// Waits for the disk, and may take seconds.
 pub fn unpack(archive: &[u8], dir: &str, storage: &Storage) -> Result<Site, FilesError> {
@@ -66,13 +64,13 @@ pub fn unpack(archive: &[u8], dir: &str, storage: &Storage) -> Result<Site, File
 pub fn read_rules(listed: &[ListedFile<'_>]) -> SiteRules {
     let files = by_path(listed);
     let read = |name: &str| files.get(name)?.head(READ_LIMIT);
-    SiteRules::load(read, |path| files.contains_key(path) && !is_hidden(path))
+    SiteRules::load(read, |path| files.contains_key(path))
 }
 
 /// A site must not be served without its rules because they cannot be decompressed.
 fn check_rule_files(listed: &[ListedFile<'_>]) -> Result<(), FilesError> {
     let last_named = |name: &str| listed.iter().rfind(|file| file.path == name);
-    for file in [REDIRECTS_FILE, HEADERS_FILE].into_iter().filter_map(last_named) {
+    for file in RULE_FILES.into_iter().filter_map(last_named) {
         io::copy(&mut file.reader().take(READ_LIMIT), &mut io::sink()).map_err(|error| corrupt(file, error))?;
     }
     Ok(())
@@ -81,11 +79,6 @@ fn check_rule_files(listed: &[ListedFile<'_>]) -> Result<(), FilesError> {
 /// The last of several entries with one name wins, as in a container.
 fn by_path<'a>(listed: &'a [ListedFile<'a>]) -> HashMap<&'a str, &'a ListedFile<'a>> {
     listed.iter().map(|file| (file.path.as_str(), file)).collect()
-}
-
-fn is_hidden(path: &str) -> bool {
-    let uncompressed = path.strip_suffix(".gz").or(path.strip_suffix(".br")).unwrap_or(path);
-    CONTROL_FILES.contains(&uncompressed) || path.split('/').any(|part| part.starts_with('.') && part != ".well-known")
 }
 
 /// Checks the sizes that the archive claims, to which decoding is then held. Returns the memory for the index.
