@@ -2,6 +2,7 @@
 
 mod closed;
 mod cluster;
+mod credentials;
 mod domains;
 mod identity;
 mod management;

@@ -2,6 +2,7 @@
 
 pub(super) mod apps;
 mod closed;
+mod cookies;
 pub(super) mod dashboard;
 pub(super) mod error_page;
 pub(super) mod gateway;

@@ -111,6 +111,17 @@ fn a_closed_app_admits_only_keys_that_may_invoke_and_never_sees_them() {
     assert_eq!(api.get("/audit").expect(200)[0]["request"], r#"PUT ingress/shop {"access":"public"}"#);
     assert_eq!(identity(&client(&node, "shop", "").get("//").expect(200)), [""; 3]);
 
+    println!("a public app gets no key either, and only its namespace's `__Host-` cookies");
+    let bearer = Api::new(node.address(), "").with_header("authorization", &format!("Bearer {stranger}"));
+    for (host, base) in entrances {
+        for caller in [&Api::new(node.address(), &stranger), &bearer] {
+            let cookies = "__Host-whisp-tester~__Host-a=1; __Host-whisp-other~__Host-a=2";
+            let caller = caller.with_header("host", host).with_header("cookie", cookies);
+            let seen = caller.get(&format!("{base}/a")).expect(200)["headers"].take();
+            assert_eq!((&seen["authorization"], &seen["cookie"]), (&Value::Null, &json!("__Host-a=1")));
+        }
+    }
+
     println!("a namespace's next user finds the app closed");
     set_access(&api, "shop", "private");
     node.command(&["user", "delete", "tester"]);

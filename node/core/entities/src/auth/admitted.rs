@@ -12,7 +12,7 @@ use std::{
 use protocol::{RawJson, json::Members};
 use whisp_base::clock;
 
-use super::{Authenticator, Credentials, CredentialsError};
+use super::{Authenticator, Credentials, CredentialsError, authenticate::decode};
 use crate::arguments::overlay;
 
 /// The argument in which clients pass their key to a feed action.
@@ -60,6 +60,18 @@ impl Authenticator {
     #[doc(hidden)]
     pub fn admit_json(&self, input: RawJson) -> AdmittedInput<RawJson> {
         AdmittedInput(self.with_key_for_actions(input.as_str()).unwrap_or(input))
+    }
+
+    /// Whether the value of an `Authorization` header has a key of this platform, which no user's code may get. The key
+    /// counts under any scheme or none, as text or in base64, although only `Basic` authenticates a caller.
+    #[doc(hidden)]
+    pub fn has_key(&self, header: &[u8]) -> bool {
+        let token = header.trim_ascii().rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+        let decoded = decode(token).map(|(uuid, key)| format!("{uuid}:{key}"));
+        decoded.as_deref().or_else(|| str::from_utf8(token).ok()).is_some_and(|text| {
+            Credentials::parse(text).is_ok()
+                && (self.holder_of(text, clock::unix_ms()).is_some() || self.is_suspended(text))
+        })
     }
 
     /// Whether `credentials` name a key of a blocked user. It cannot be verified now, but works again after an unblocking.

@@ -1,9 +1,9 @@
 //! The node's own cookies on apps' hosts. An app neither gets nor sets them.
 
-use std::borrow::Cow;
-
 use actix_web::http::header::{COOKIE, HeaderMap, SET_COOKIE};
 use whisp_site_rules::is_reserved_cookie;
+
+use crate::api::ingress::cookies::split;
 
 /// The names and values of a request's cookies.
 pub(super) fn all(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
@@ -16,15 +16,6 @@ pub(super) fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator
     all(headers).filter(move |(other, _)| *other == name).map(|(_, value)| value)
 }
 
-/// A `Cookie` header without the node's cookies. `None` if it has no others.
-pub(super) fn for_app(line: &[u8]) -> Option<Cow<'_, [u8]>> {
-    if !split(line).any(is_reserved_cookie) {
-        return Some(line.into());
-    }
-    let kept: Vec<&[u8]> = split(line).filter(|cookie| !cookie.is_empty() && !is_reserved_cookie(cookie)).collect();
-    (!kept.is_empty()).then(|| kept.join(&b"; "[..]).into())
-}
-
 /// Removes the headers of an app's response that would set one of the node's cookies.
 pub(super) fn remove_reserved(headers: &mut HeaderMap) {
     if headers.contains_key(SET_COOKIE) {
@@ -32,27 +23,11 @@ pub(super) fn remove_reserved(headers: &mut HeaderMap) {
     }
 }
 
-/// Works on bytes, because an app's own cookies need not be ASCII.
-fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
-    line.split(|byte| *byte == b';').map(<[u8]>::trim_ascii)
-}
-
 #[cfg(test)]
 mod tests {
     use actix_web::http::header::HeaderValue;
 
     use super::*;
-
-    #[test]
-    fn an_app_gets_only_its_own_cookies() {
-        for (line, expected) in [
-            (&b"a=1;b=\xff"[..], Some(&b"a=1;b=\xff"[..])),
-            (b"a=\xff;__Host-whisp-x=1; whisp-canary=2; whisp-canary2=3", Some(b"a=\xff; whisp-canary2=3")),
-            (b"__Host-whisp-x=1;", None),
-        ] {
-            assert_eq!(for_app(line).as_deref(), expected);
-        }
-    }
 
     #[test]
     fn an_app_sets_only_its_own_cookies() {

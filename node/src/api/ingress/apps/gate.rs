@@ -105,8 +105,13 @@ fn key_holder(incoming: &Incoming<'_>, now_ms: u64) -> Result<Option<KeyHolder>,
     Ok(key.map(|(uuid, secret)| admit((uuid.as_str(), secret.as_str()))).transpose()?)
 }
 
-/// Whether an identified caller's `Authorization` holds a key or a container's token, which the app must not get.
+/// Whether `Authorization` holds a valid key, which no app gets, or a credential that an identified caller has meant for
+/// the node.
 pub(super) fn withholds_authorization(incoming: &Incoming<'_>) -> bool {
+    let mut values = incoming.request.headers().get_all(AUTHORIZATION);
+    if values.clone().any(|value| incoming.state.keys.has_key(value.as_bytes())) {
+        return true;
+    }
     if matches!(incoming.caller, AppCaller::Anonymous) {
         return false;
     }
@@ -115,7 +120,6 @@ pub(super) fn withholds_authorization(incoming: &Incoming<'_>) -> bool {
         let grants = incoming.state.services.as_ref().map(|services| &services.grants);
         grants.zip(token.split_once('.')).is_some_and(|(grants, (id, _))| grants.find(id).is_some())
     };
-    let mut values = incoming.request.headers().get_all(AUTHORIZATION);
     values.any(|value| Authenticator::key_in(value.as_bytes()).is_some() || bearer(value).is_some_and(is_token))
 }
 

@@ -165,6 +165,7 @@ fn head(incoming: &Incoming<'_>, target: &Target, content: Content) -> Bytes {
         target: incoming.target,
         version: request.version(),
         headers: request.headers(),
+        namespace: incoming.action.path.namespace.as_str(),
         trusted: proxies::trusted_headers(request),
         content,
         forwarded: ForwardedHeaders {

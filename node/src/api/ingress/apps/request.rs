@@ -16,10 +16,12 @@ use whisp_base::http1;
 use whisp_gateway::policy::is_identity_header;
 use whisp_invoke::apps::ForwardedHeaders;
 
-use super::cookies;
-use crate::api::transport::{
-    compression::original_condition,
-    headers::{folded_name, has_name, has_token},
+use crate::api::{
+    ingress::cookies,
+    transport::{
+        compression::original_condition,
+        headers::{folded_name, has_name, has_token},
+    },
 };
 
 /// The fetch and ASGI launchers' header for work that continues after a response.
@@ -91,6 +93,8 @@ pub(super) struct Head<'a> {
     pub target: &'a str,
     pub version: Version,
     pub headers: &'a HeaderMap,
+    /// That of the app.
+    pub namespace: &'a str,
     /// The reserved headers that the peer may set.
     pub trusted: &'a [String],
     pub content: Content,
@@ -135,7 +139,9 @@ impl Head<'_> {
                 continue;
             }
             if name == "cookie" {
-                cookies::for_app(value.as_bytes()).into_iter().for_each(|line| put(&mut head, name, &[line]));
+                if let Some(line) = cookies::for_code(value.as_bytes(), self.namespace) {
+                    put(&mut head, name, &[line]);
+                }
             } else {
                 match original_condition(self.headers, header, value) {
                     Some(condition) => put(&mut head, name, &[condition]),
@@ -191,6 +197,7 @@ mod tests {
             target: "/a%20b?c",
             version: Version::HTTP_11,
             headers: &headers,
+            namespace: "guest",
             trusted: &[],
             content: Content::of(&Method::POST, &headers).unwrap(),
             forwarded: ForwardedHeaders {

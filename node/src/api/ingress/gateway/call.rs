@@ -145,8 +145,9 @@ impl GatewayCall<'_> {
         let headers: Vec<_> = vouched.chain(forwarding).collect();
         let protects_parameters = operation.protects_parameters;
         let (query, withheld) = (without_keys.query.as_deref().unwrap_or_default(), &without_keys.withheld);
+        let (namespace, headers) = (&api.namespace, &headers[..]);
         let forwarded =
-            Forwarded { backend, is_foreign, protects_parameters, path, query, headers: &headers, withheld };
+            Forwarded { backend, namespace, is_foreign, protects_parameters, path, query, headers, withheld };
         web::forward(request, &forwarded, body, self.state, self.transaction, self.received_ms).await
     }
 }

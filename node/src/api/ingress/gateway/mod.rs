@@ -21,6 +21,7 @@ use protocol::{EntityName, TransactionId};
 use whisp_gateway::Gateway;
 
 use self::call::GatewayCall;
+use super::cookies;
 use crate::api::{
     ApiState, BASE, Dashboard,
     request::{body::Body, extract::percent_decoded, respond},
@@ -28,7 +29,7 @@ use crate::api::{
 };
 
 /// Precedes the namespace in the URL of an API.
-const PREFIX: &str = "/api/";
+pub(super) const PREFIX: &str = "/api/";
 /// The longest `Host` header that names a host: a domain name, its final dot and a port.
 const MAX_AUTHORITY: usize = 260;
 
@@ -99,7 +100,10 @@ pub(crate) async fn answer(
             call.serve(namespace.as_str(), path, body).await.unwrap_or_else(call::not_found)
         }
         Kind::Shared { namespace, path } => match call.serve(&namespace, path, body).await {
-            Some(response) => response,
+            Some(mut response) => {
+                cookies::confine(request, &mut response);
+                response
+            }
             None => gateway.has_apis(&namespace).then(call::not_found)?,
         },
     };

@@ -1,5 +1,6 @@
 //! What the API gateway changes in a request before a web action gets it.
 
+use protocol::EntityName;
 use whisp_gateway::{Backend, ResponseType};
 use whisp_invoke::web::Extension;
 
@@ -8,6 +9,8 @@ use crate::api::transport::headers::has_name;
 
 pub struct Forwarded<'a> {
     pub backend: &'a Backend,
+    /// That of the API, whose cookies the action gets.
+    pub namespace: &'a EntityName,
     /// Whether the API belongs to another namespace than the action's name. It is then a visitor like any other.
     pub is_foreign: bool,
     /// Whether the operation protects the parameters of an action that has not decided that itself.

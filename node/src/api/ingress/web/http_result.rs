@@ -5,7 +5,7 @@ use std::{borrow::Cow, ops::RangeInclusive};
 use actix_web::{
     http::{
         StatusCode,
-        header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue},
+        header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, SET_COOKIE},
     },
     web::Bytes,
 };
@@ -18,6 +18,7 @@ use protocol::json::Members;
 use serde::Deserialize;
 use serde_json::Value;
 use whisp_invoke::{media_type::MediaType, web::Rules};
+use whisp_site_rules::is_reserved_cookie;
 
 use super::{
     flaw::Flaw,
@@ -145,9 +146,11 @@ impl Headers {
         }
         // This rejects line breaks and other control characters, so a value cannot split the response.
         let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| invalid_value(name))?;
+        let is_nodes = [REQUEST_ID, ACTIVATION_ID, STALE].contains(name)
+            || *name == SET_COOKIE && is_reserved_cookie(text.as_bytes());
         if *name == CONTENT_TYPE {
             self.content_type.get_or_insert_with(|| text.to_owned());
-        } else if !FRAMING.contains(&name.as_str()) && ![REQUEST_ID, ACTIVATION_ID, STALE].contains(name) {
+        } else if !FRAMING.contains(&name.as_str()) && !is_nodes {
             self.lines.push((name.clone(), value));
         }
         Ok(())

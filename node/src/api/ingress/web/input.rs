@@ -26,6 +26,7 @@ use super::{
     target::{SECRET_HEADER, Target},
 };
 use crate::api::{
+    ingress::cookies,
     request::extract::header_members,
     transport::{
         compression::original_condition,
@@ -73,8 +74,6 @@ pub struct Input<'a> {
     pub path: &'a str,
     pub query: &'a str,
     pub caller: Option<&'a Identity>,
-    /// Whether `authorization` holds a key of this platform, which no action gets.
-    pub withholds_key: bool,
     pub content: &'a Content,
     pub body: &'a [u8],
 }
@@ -110,7 +109,7 @@ impl Input<'_> {
             content => content,
         };
         let mut payload = ObjectWriter::new(String::with_capacity(512 + self.body.len()));
-        self.write_context(&mut payload, content);
+        self.write_context(&mut payload, content, target, keys);
         if target.is_raw {
             payload.string(QUERY, &normalized_query(self.query));
             self.write_body(&mut payload, content);
@@ -121,16 +120,22 @@ impl Input<'_> {
         keys.admit_text(&payload.finish()).try_map(|payload| target.action.arguments_unchecked(&payload))
     }
 
-    fn write_context(&self, payload: &mut ObjectWriter, content: &Content) {
+    fn write_context(&self, payload: &mut ObjectWriter, content: &Content, target: &Target, keys: &Authenticator) {
+        let namespace = self.forwarded.map_or(&target.owner.namespace, |forwarded| forwarded.namespace);
         payload.string(METHOD, &self.method.to_ascii_lowercase());
         let mut headers = ObjectWriter::new(String::with_capacity(256));
         for (name, value) in header_members(self.request.headers()) {
             match content {
-                _ if self.withholds_key && name == "authorization" => {}
+                _ if name == "authorization" && keys.has_key(value.as_bytes()) => {}
                 // Viewers must not learn the token from a function that logs its arguments.
                 _ if name == SECRET_HEADER => {}
                 _ if self.forwarded.is_some_and(|forwarded| forwarded.withholds(name)) => {}
                 _ if self.claims_address(name) => {}
+                _ if name == "cookie" => {
+                    if let Some(line) = cookies::for_code(value.as_bytes(), namespace.as_str()) {
+                        headers.string(name, &String::from_utf8_lossy(&line));
+                    }
+                }
                 Content::Typed(media) if name == "content-type" => headers.string(name, &media.of_request()),
                 _ => headers.string(name, self.original_condition(name, &value).as_deref().unwrap_or(&value)),
             }

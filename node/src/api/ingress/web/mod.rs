@@ -68,7 +68,7 @@ use self::{
     target::Target,
     url::WebUrl,
 };
-use super::closed;
+use super::{closed, cookies};
 use crate::api::{
     ApiState,
     request::{
@@ -100,6 +100,7 @@ pub async fn answer(
 ) -> HttpResponse {
     let call = WebCall { request, forwarded: None, state, transaction, received_ms };
     let mut response = call.serve(path, body).await.unwrap_or_else(|error| call.refusal(&error));
+    cookies::confine(request, &mut response);
     respond::name_request(&mut response, transaction);
     response
 }
@@ -218,9 +219,7 @@ impl WebCall<'_> {
         if self.is_default_preflight(target) {
             return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
         }
-        let key = self.caller();
-        let withholds_key = key.is_some();
-        let caller = key.filter(|key| key.access.role >= Role::Invoker).map(|key| key.identity);
+        let caller = self.caller().filter(|key| key.access.role >= Role::Invoker).map(|key| key.identity);
         let is_admitted = target.admits(self.header(SECRET_HEADER), caller.as_deref());
         // Browsers send no credentials with a preflight.
         if !is_options && !is_admitted {
@@ -244,7 +243,6 @@ impl WebCall<'_> {
             path: url.rest,
             query: if is_admitted { self.forwarded.map_or(self.request.query_string(), |it| it.query) } else { "" },
             caller: caller.as_deref(),
-            withholds_key,
             content: &content,
             body: received.as_ref().map_or(&[], |received| &received.bytes[..]),
         };
