@@ -10,5 +10,6 @@ project:
         pay:
           function: pay.js
           conductor: true
-          inputs:
-            charged: false
+          annotations:
+            # A web request or an event cannot claim that a card was `charged`.
+            conductor-inputs: [amount, cards]

@@ -1,7 +1,7 @@
 /**
  * The conductor. Whisp runs it first with the caller's input, then after each charge with that result plus `state`.
  * Returning `action` continues the composition; any other result ends it.
- * @param {{amount: number, cards?: string[], charged: string | false}} params
+ * @param {{amount: number, cards?: string[], charged?: string}} params
  * @returns {{action?: string, params?: object, state?: object, error?: string}}
  */
 function main({ amount, cards = [], charged }) {

@@ -1,5 +1,6 @@
 //! Input from outside sets no variable, and no final or protected parameter.
 
+mod conductors;
 mod routes;
 
 use cluster_tests::{
@@ -25,7 +26,7 @@ packages:
       loose: {function: echo.js, env: {MAIL_URL: ours}, annotations: {web-export: true, protect-parameters: false}}
       forwards: {function: conduct.js, conductor: true, web: true, annotations: {protect-parameters: false}}
       discounts: {function: conduct.js, conductor: true, web: true, inputs: {own: {cents: 100}}, annotations: {protect-parameters: false}}
-      twice: {function: twice.js, conductor: true, web: true}
+      twice: {function: twice.js, conductor: true, web: true, annotations: {conductor-inputs: [cents]}}
     sequences:
       buy: {actions: price, web: true, annotations: {protect-parameters: false}}
       nested: {actions: buy, web: true, annotations: {protect-parameters: false}}

@@ -101,6 +101,17 @@ fn errors(composer: &Composer) {
     assert_eq!(failed["logs"].as_array().map(Vec::len), Some(7), "four conductor runs and three attempts: {failed}");
 }
 
+fn visitors_set_no_state(composer: &Composer) {
+    let api = composer.user.node.api();
+    composer.deploy("public", "composer.sequence('halve', 'halve')");
+    let mut annotations = api.get("/actions/public").expect(200)["annotations"].as_array().expect("a list").clone();
+    annotations.extend(["web-export", "protect-parameters"].map(|key| json!({ "key": key, "value": true })));
+    let stored = api.put("/actions/public?overwrite=true", &json!({ "annotations": annotations })).expect(200);
+    let url = format!("//api/v1/web/{}/default/public.json", stored["namespace"].as_str().expect("a name"));
+    assert_eq!(api.post(&url, &json!({ "n": 8 })).expect(200), json!({ "n": 2 }));
+    api.post(&url, &json!({ "n": 8, "$composer": { "state": 2 } })).expect(400);
+}
+
 fn nesting_and_async(composer: &Composer) {
     composer.deploy("outer", "composer.sequence(composer.repeat(2, 'halve'), composer.merge('collatz'))");
     assert_eq!(composer.result("outer", &json!({ "n": 32 })), json!({ "n": 8, "steps": 3 }));
@@ -123,6 +134,7 @@ mod slow {
         };
         branches_and_loops(&composer);
         errors(&composer);
+        visitors_set_no_state(&composer);
         nesting_and_async(&composer);
     }
 

@@ -159,6 +159,7 @@ impl Way {
             Self::ConductorStep | Self::AcceptedConductorStep | Self::WebConductorStep => {
                 let mut annotations = of_flow;
                 annotations["conductor"] = true.into();
+                annotations["conductor-inputs"] = json!(["*"]);
                 put(FLOW, CONDUCTOR_CODE, annotations);
             }
             Self::Fire => put_trigger(json!([])),

@@ -1,5 +1,7 @@
 //! Checks the annotations of a project's entities against the declared settings.
 
+mod conductors;
+
 use protocol::{
     RawJson,
     app::Form,
@@ -8,6 +10,7 @@ use protocol::{
 use whisp_client::{platform, scalars};
 use whisp_public_api::settings::{self, Annotated, Subject};
 
+pub(crate) use self::conductors::unlisted_conductor;
 use crate::{
     problem::Problem,
     project::{Entity, Spec},

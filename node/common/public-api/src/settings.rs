@@ -4,6 +4,7 @@
 //! finds for the node and for a dry run alike. Other values and misspelled names are stored and have no effect, which
 //! the client's [`warning`] reports. `whisp` refuses those that [`is_mistake`] recognizes. No message shows a value, because it may be a secret.
 
+pub mod conductor;
 pub mod min_warm;
 pub mod protection;
 #[cfg(test)]

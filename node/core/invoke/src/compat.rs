@@ -77,7 +77,7 @@ impl From<InvocationError> for InvokeError {
             }
             InvocationError::DelayedCallsFull { .. } => Self::NotRecorded(error.to_string()),
             InvocationError::Ordering(refusal) => Self::NotRecorded(refusal.to_string()),
-            InvocationError::FinalParameter | InvocationError::Recursion | InvocationError::TooDeep { .. } => {
+            InvocationError::RefusedInput(_) | InvocationError::Recursion | InvocationError::TooDeep { .. } => {
                 Self::NotRecorded(error.to_string())
             }
             InvocationError::Key(refusal) => Self::NotRecorded(refusal.to_string()),

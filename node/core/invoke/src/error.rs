@@ -71,9 +71,9 @@ pub enum InvocationError {
     /// Nothing ran, because of the work that its ordering key already has.
     #[error(transparent)]
     Ordering(Box<protocol::ordering::OrderingRefusal>),
-    /// No component ran, because a web request overrides a final parameter inside its flow.
-    #[error("{}", messages::FINAL_PARAMETERS)]
-    FinalParameter,
+    /// No component ran, because a web request has a name that its flow does not take from outside.
+    #[error("{0}")]
+    RefusedInput(&'static str),
     /// Nothing ran.
     #[error("{RECURSION}")]
     Recursion,

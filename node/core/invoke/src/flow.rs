@@ -41,7 +41,10 @@ pub(crate) use self::{
     redrive::{reopen, reroute_conductor},
     steps::{KnownStep, connecting_first_steps, known_steps},
 };
-use crate::job::{self, Job, by_same_caller, failure};
+use crate::{
+    job::{self, Job, by_same_caller, failure},
+    lineage::Lineage,
+};
 
 const LOG_TARGET: &str = "node::invoke::flow";
 
@@ -80,8 +83,9 @@ pub(crate) enum Next {
     Step(NextStep),
     /// The record of the outermost flow.
     End(Box<Activation>),
-    /// Like `End`, because input from outside names a variable or a protected parameter. No component has run.
-    Refused(Box<Activation>),
+    /// Like `End`, because input from outside has a name that it must not have. No component has run. The text is for
+    /// its sender.
+    Refused(Box<Activation>, &'static str),
 }
 
 impl Transition {
@@ -89,7 +93,7 @@ impl Transition {
     pub fn split(mut self) -> (Vec<Activation>, Option<NextStep>) {
         match self.next {
             Next::Step(step) => (self.finished, Some(step)),
-            Next::End(record) | Next::Refused(record) => {
+            Next::End(record) | Next::Refused(record, _) => {
                 self.finished.push(*record);
                 (self.finished, None)
             }
@@ -106,8 +110,10 @@ pub(crate) async fn begin(
     mode: Mode,
 ) -> Transition {
     let flow = Flow { top: frame::open(work, action), outer: Vec::new(), steps: 0, blocking: mode == Mode::Blocking };
-    if !outside.is_empty() && outside.override_steps(&known_steps(entities, &work.namespace, action).await) {
-        return refuse(flow, Vec::new());
+    if !outside.is_empty()
+        && let Some(text) = outside.refusal_by(&known_steps(entities, &work.namespace, action).await)
+    {
+        return refuse(flow, text, Vec::new());
     }
     let error = PassedError::default();
     let mut interpreter =
@@ -177,12 +183,12 @@ fn abort(flow: Flow, response: &Response) -> Transition {
     Transition { finished, next: Next::End(outermost), failure: None }
 }
 
-/// Ends every frame of `flow` because input from outside names a variable or a protected parameter.
-fn refuse(flow: Flow, mut finished: Vec<Activation>) -> Transition {
-    let mut outermost = close_all(flow, &application_error(messages::FINAL_PARAMETERS), &mut finished);
+/// Ends every frame of `flow` because input from outside has a name that it must not have.
+fn refuse(flow: Flow, text: &'static str, mut finished: Vec<Activation>) -> Transition {
+    let mut outermost = close_all(flow, &application_error(text), &mut finished);
     // The shard must not retry it, or any sender could fill the namespace's dead letters.
     outermost.annotations.set(WITHDRAWN, true);
-    Transition { finished, next: Next::Refused(outermost), failure: None }
+    Transition { finished, next: Next::Refused(outermost, text), failure: None }
 }
 
 /// Returns the record of the outermost frame, and adds those of the others to `finished`.
@@ -293,7 +299,7 @@ impl Interpreter<'_> {
                     let may_refuse = !self.outside.may_follow_component(&self.flow);
                     match resolve(self.entities, &self.flow, &name).await {
                         Ok(action) if may_refuse && self.outside.override_action(&action) => {
-                            return refuse(self.flow, finished);
+                            return refuse(self.flow, messages::FINAL_PARAMETERS, finished);
                         }
                         Ok(action) if action.action_type != ActionType::Primitive && !awaits_conductor(&self.flow) => {
                             self.enter(&action, input)
@@ -386,6 +392,11 @@ impl Interpreter<'_> {
     fn enter(&mut self, action: &ResolvedAction, input: RawJson) -> Instruction {
         if self.flow.outer.len() + 1 >= MAX_DEPTH {
             return Instruction::Fail(application_error(frame::too_long(&self.flow.top)));
+        }
+        match self.outside.refusal_by_nested(action, &input, &self.flow, Lineage::sender(self.caller)) {
+            Some(text) if frame::is_sequence(&self.flow.top) => return Instruction::Fail(application_error(text)),
+            Some(text) => return self.report(text),
+            None => {}
         }
         // A flow of the same type shares this frame's limit. One of the other type counts as a single component.
         if frame::is_sequence(&self.flow.top) != (action.action_type == ActionType::Sequence) {

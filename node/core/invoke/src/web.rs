@@ -107,8 +107,8 @@ pub struct HttpOutcome {
 }
 
 impl HttpOutcome {
-    /// For [`InvocationError::FinalParameter`](crate::InvocationError::FinalParameter).
-    pub(crate) const FINAL_PARAMETER: Self = Self { status: 400, flaw: None };
+    /// For [`InvocationError::RefusedInput`](crate::InvocationError::RefusedInput).
+    pub(crate) const REFUSED_INPUT: Self = Self { status: 400, flaw: None };
     /// For [`InvocationError::StillRunning`](crate::InvocationError::StillRunning).
     pub(crate) const STILL_RUNNING: Self = Self { status: 503, flaw: None };
 

@@ -73,7 +73,7 @@ impl From<Refusal> for Halt {
             Refusal::Throttled { reason, retry_after } => Self::Paused { reason, retry_after },
             Refusal::BacklogFull { .. } => Self::Paused { reason: refusal.to_string(), retry_after: BACKLOG_RETRY },
             Refusal::Unavailable(reason) => Unavailable(reason).into(),
-            Refusal::TooLarge | Refusal::Overrides => Self::Failed(refusal.to_string()),
+            Refusal::TooLarge | Refusal::Overrides(_) => Self::Failed(refusal.to_string()),
             Refusal::Conflict | Refusal::Redelivered | Refusal::Gone => Self::Superseded,
         }
     }

@@ -167,9 +167,9 @@ pub enum Refusal {
     Unavailable(String),
     #[error("The event is too large to fire with the trigger's parameters and rules.")]
     TooLarge,
-    /// A pushed event names a variable or a protected parameter.
-    #[error("{}", protocol::messages::FINAL_PARAMETERS)]
-    Overrides,
+    /// A pushed event would set a variable, a protected parameter or a conductor's state.
+    #[error("{0}")]
+    Overrides(&'static str),
     #[error("Another node has advanced the feed.")]
     Conflict,
     #[error("The event was delivered before.")]

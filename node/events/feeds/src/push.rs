@@ -90,7 +90,7 @@ impl From<Refusal> for PushError {
         match refusal {
             Refusal::Throttled { .. } | Refusal::BacklogFull { .. } => Self::Backpressure(text),
             Refusal::TooLarge => Self::TooLarge(text),
-            Refusal::Overrides => Self::Invalid(text),
+            Refusal::Overrides(_) => Self::Invalid(text),
             Refusal::Gone => Self::Gone,
             Refusal::Unavailable(_) | Refusal::Conflict | Refusal::Redelivered => Self::Unavailable(text),
         }

@@ -248,7 +248,7 @@ fn refused(refusal: Refusal) -> EntityError {
     let code = match refusal {
         Refusal::Throttled { .. } | Refusal::BacklogFull { .. } => ErrorCode::TooManyRequests,
         Refusal::TooLarge => ErrorCode::TooLarge,
-        Refusal::Overrides => ErrorCode::BadRequest,
+        Refusal::Overrides(_) => ErrorCode::BadRequest,
         Refusal::Gone => ErrorCode::NotFound,
         Refusal::Unavailable(_) | Refusal::Conflict | Refusal::Redelivered => ErrorCode::Unavailable,
     };

@@ -246,7 +246,7 @@ impl From<InvocationError> for ApiError {
                 ErrorCode::TooManyRequests
             }
             InvocationError::DeadLettersFull { .. } | InvocationError::Ordering(_) => ErrorCode::TooManyRequests,
-            InvocationError::FinalParameter => ErrorCode::BadRequest,
+            InvocationError::RefusedInput(_) => ErrorCode::BadRequest,
             InvocationError::Recursion | InvocationError::TooDeep { .. } => {
                 return Self::loop_detected(error.to_string());
             }

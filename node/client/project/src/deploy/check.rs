@@ -113,7 +113,8 @@ impl<'a> Planner<'a> {
     }
 
     fn check_settings(&mut self, entity: &Entity, limits: &Value) {
-        let refusals = settings::refusals(entity);
+        let mut refusals = settings::refusals(entity);
+        refusals.extend(settings::unlisted_conductor(entity, &self.project.entities));
         // OpenWhisk stores any annotation, and its limits lack this member.
         if limits.is_object() && limits.get("enforced").is_none() {
             self.warnings.extend(refusals.iter().map(ToString::to_string));

@@ -3,13 +3,13 @@
 
 use protocol::{
     RawJson,
-    annotations::{REQUIRE_WHISK_AUTH, is_web_exported, required_web_auth},
+    annotations::{CONDUCTOR, REQUIRE_WHISK_AUTH, is_web_exported, required_web_auth},
     spelling::{letters, resembles, shown},
 };
 
 use super::{
     Annotated::{App, Binding, Function, Package, Rule, Sequence, Trigger},
-    Subject, looks_off,
+    PROTECT_PARAMETERS, RAW_HTTP, Subject, conductor, looks_off,
 };
 
 /// Each such annotation of `subject`, with the text of its 400.
@@ -31,6 +31,14 @@ fn consequence(key: &str, value: &RawJson, subject: &Subject<'_>) -> Option<&'st
             return (is_web() && is_no_secret(value)).then_some(
                 "protects nothing, because anyone can guess its text. Give it a long random secret, or true or false \
                  without quotes.",
+            );
+        }
+        Function if key == CONDUCTOR => {
+            let needs_list = PROTECT_PARAMETERS.is_on(subject.annotations) && !RAW_HTTP.is_on(subject.annotations);
+            return (is_web() && needs_list && conductor::lacks_list(subject.annotations)).then_some(
+                "would let visitors skip steps, because a conductor gets their input in the same object as its state. \
+                 List the names that they may send in the annotation 'conductor-inputs', such as [\"text\"] or [], or \
+                 make the action a raw web action.",
             );
         }
         _ if letters(key) == "disabledownload" && is_on() => {

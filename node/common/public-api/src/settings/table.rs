@@ -9,7 +9,7 @@ use super::{
     Annotated::{self, App, Binding, Function, Rule, Sequence, Trigger},
     Flaw, NOT_A_BOOLEAN, Setting, Subject,
     ValueType::{self, Count, Custom, Flag, Truthy},
-    min_warm, retry, secrets, tags,
+    conductor, min_warm, retry, secrets, tags,
 };
 
 /// The largest value of [`KEEP_VERSIONS`].
@@ -74,6 +74,15 @@ settings! {
         .described("Names the [secrets](../functions/secrets.md) that become environment variables. `--secret` sets it.");
     CONDUCTOR = Setting::new(names::CONDUCTOR, &[Function], Truthy)
         .described("Makes the function the conductor of a [composition](../functions/sequences.md).");
+    CONDUCTOR_INPUTS = Setting::new("conductor-inputs", &[Function], Custom {
+            summary: || format!("A list of at most {} names", conductor::MAX_INPUTS),
+            json_types: &["array"],
+            check: conductor::check,
+        })
+        .described(
+            "Lists the names that a conductor [accepts](../functions/sequences.md#input-from-outside) from a web request \
+             or an event. `*` stands for all that do not begin with `$`.",
+        );
     FEED = Setting::new(names::FEED, &[Function, Sequence, Trigger], Custom {
             summary: || "`true` on an action, and its name on a trigger".to_owned(),
             json_types: &["boolean", "string"],

@@ -6,12 +6,16 @@
 //! The [known steps](super::known_steps) are checked before the input is acknowledged. A conductor chooses its components
 //! later, and any action may change while work waits, so the names also travel with the flow. Without
 //! `protect-parameters` they do so only as far as conductors pass them on, and until the first component has run.
+//!
+//! A conductor begins only with its [inputs](ConductorInputs). That holds for all names that an earlier step gives it,
+//! because the step can take them from any part of its own input.
 
 use std::collections::{BTreeSet, HashMap};
 
-use protocol::{RawJson, command::AcceptedWork, flow::Flow, json::Members};
+use protocol::{RawJson, command::AcceptedWork, flow::Flow, json::Members, messages};
 use serde_json::json;
-use whisp_entities::resolved::ResolvedAction;
+use whisp_entities::resolved::{ActionType, ResolvedAction};
+use whisp_public_api::settings::conductor::ConductorInputs;
 
 use super::KnownStep;
 use crate::{call_chain::Sender, lineage::Lineage, web::CONTEXT_ARGUMENTS};
@@ -125,9 +129,30 @@ impl OutsideNames {
         self.override_with(action, action.is_final)
     }
 
-    /// Whether any of `steps` must not run with these names.
-    pub fn override_steps(&self, steps: &[KnownStep]) -> bool {
-        steps.iter().any(|step| self.override_with(&step.action, step.is_first && step.action.is_final))
+    /// Why one of `steps` must not run with these names.
+    pub fn refusal_by(&self, steps: &[KnownStep]) -> Option<&'static str> {
+        if steps.iter().any(|step| self.override_with(&step.action, step.is_first && step.action.is_final)) {
+            return Some(messages::FINAL_PARAMETERS);
+        }
+        let names = || self.names.iter().map(String::as_str);
+        let mut first_steps = steps.iter().filter(|step| step.is_first);
+        first_steps.find_map(|step| refusal_by_conductor(&step.action, names(), self.protects_parameters))
+    }
+
+    /// Why the nested flow `action` must not begin with `input`, as the next step of `flow`.
+    pub(super) fn refusal_by_nested(
+        &self,
+        action: &ResolvedAction,
+        input: &RawJson,
+        flow: &Flow,
+        sender: Sender,
+    ) -> Option<&'static str> {
+        if sender == Sender::Member || action.action_type != ActionType::Conductor {
+            return None;
+        }
+        let members = Members::parse(input.as_str()).ok()?;
+        let is_sent = |name: &&str| !(CONTEXT_ARGUMENTS.contains(name) || flow.steps == 0 && self.is_of_trigger(name));
+        refusal_by_conductor(action, members.iter().map(|(name, _)| name).filter(is_sent), sender == Sender::Restricted)
     }
 
     /// Whether the names include a protected one among the `parameters` of a trigger.
@@ -141,6 +166,19 @@ impl OutsideNames {
     fn override_with(&self, action: &ResolvedAction, is_final: bool) -> bool {
         self.names.iter().any(|name| action.reserves(name, is_final || self.protects_parameters))
     }
+}
+
+/// Why `action` must not begin with `names`, if it is a conductor.
+fn refusal_by_conductor<'a>(
+    action: &ResolvedAction,
+    mut names: impl Iterator<Item = &'a str>,
+    protects_parameters: bool,
+) -> Option<&'static str> {
+    if action.action_type != ActionType::Conductor {
+        return None;
+    }
+    let inputs = ConductorInputs::of(&action.action.annotations, protects_parameters);
+    names.find_map(|name| inputs.refusal(name))
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use protocol::{
     identity::Identity,
     json::{Members, ObjectWriter},
     kv::watch,
-    messages,
 };
 use whisp_base::{clock, task::boxed};
 use whisp_entities::auth::{Authenticator, Role};
@@ -226,8 +225,10 @@ impl Invoker {
                         self.0.context.with_source(transaction_of(source, payload), source.map(|it| it.name())),
                     );
                     // Only a webhook has a sender who can be told.
-                    if reject_overriding(&mut firing) && matches!(delivery, Some(Delivery::Push)) {
-                        return Err(Refusal::Overrides);
+                    if let Some(text) = reject_overriding(&mut firing)
+                        && matches!(delivery, Some(Delivery::Push))
+                    {
+                        return Err(Refusal::Overrides(text));
                     }
                     check_input(&mut firing);
                     firing.source_keys = source_keys.next().flatten();
@@ -304,18 +305,20 @@ fn with_payload(
     }
 }
 
-/// Rejects the rules for which the event names a variable or a protected parameter, and returns whether there are any.
-fn reject_overriding(firing: &mut Firing) -> bool {
+/// Rejects the rules that refuse a name in the event, and returns the reason of the first.
+fn reject_overriding(firing: &mut Firing) -> Option<&'static str> {
     // This spares most events the parsing.
-    if firing.sender != Sender::Restricted && !firing.rules.iter().any(|(_, rule)| rule.has_parameters()) {
-        return false;
+    if firing.sender != Sender::Restricted && !firing.rules.iter().any(|(_, rule)| rule.may_refuse()) {
+        return None;
     }
-    let (names, mut has_rejected) = (OutsideNames::of_input(firing.payload.as_str(), firing.sender), false);
-    for (_, rule) in firing.rules.iter_mut().filter(|(_, rule)| rule.refuses(&names, &firing.parameters)) {
-        *rule = RuleOutcome::Rejected(messages::FINAL_PARAMETERS.to_owned());
-        has_rejected = true;
+    let (names, mut first) = (OutsideNames::of_input(firing.payload.as_str(), firing.sender), None);
+    for (_, rule) in &mut firing.rules {
+        if let Some(text) = rule.refusal(&names, &firing.parameters) {
+            *rule = RuleOutcome::Rejected(text.to_owned());
+            first = first.or(Some(text));
+        }
     }
-    has_rejected
+    first
 }
 
 /// Applies the checks that every fire gets.

@@ -52,7 +52,7 @@ impl Invoker {
             web::note_request(outermost_mut(position), &work);
         }
         if responder.is_some()
-            && let Next::End(record) | Next::Refused(record) = &mut transition.next
+            && let Next::End(record) | Next::Refused(record, _) = &mut transition.next
         {
             web::note_request(record, &work);
         }
@@ -79,14 +79,14 @@ impl Invoker {
                     context.meter.calls.count(&record);
                     return Ok(context.end_counted(&work, *record));
                 }
-                Next::Refused(mut record) => {
+                Next::Refused(mut record, text) => {
                     if responder.is_some() {
-                        HttpOutcome::FINAL_PARAMETER.annotate(&mut record);
+                        HttpOutcome::REFUSED_INPUT.annotate(&mut record);
                     }
                     // The visitor's mistake is no failure of the action.
                     context.meter.calls.count(&record);
                     context.end_counted(&work, *record);
-                    return Err(InvocationError::FinalParameter);
+                    return Err(InvocationError::RefusedInput(text));
                 }
                 Next::Step(NextStep { job, action }) => (job, action),
             };

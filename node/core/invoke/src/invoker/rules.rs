@@ -11,7 +11,10 @@ use protocol::{
     messages,
     ordering::{OrderingKeys, OrderingTerms, rule::RuleOrdering},
 };
-use whisp_entities::{EntityError, resolved::ResolvedAction};
+use whisp_entities::{
+    EntityError,
+    resolved::{ActionType, ResolvedAction},
+};
 
 use super::Invoker;
 use crate::flow::{self, KnownStep, OutsideNames};
@@ -107,14 +110,18 @@ impl RuleOutcome {
         action.is_final || steps.iter().any(KnownStep::is_connecting)
     }
 
-    /// Whether [`Self::refuses`] can be true for a trigger without parameters.
-    pub(super) fn has_parameters(&self) -> bool {
-        matches!(self, Self::Invoke(Invoke { steps, .. }) if steps.iter().any(|step| !step.action.takes_payload_as_is()))
+    /// Whether there can be a [`Self::refusal`] for a trigger without parameters.
+    pub(super) fn may_refuse(&self) -> bool {
+        let has_names =
+            |step: &KnownStep| !step.action.takes_payload_as_is() || step.action.action_type == ActionType::Conductor;
+        matches!(self, Self::Invoke(Invoke { steps, .. }) if steps.iter().any(has_names))
     }
 
-    /// Whether an event with `names` would set a variable or a protected parameter, also among those of the `trigger`.
-    pub(super) fn refuses(&self, names: &OutsideNames, trigger: &RawJson) -> bool {
-        matches!(self, Self::Invoke(Invoke { steps, .. }) if names.override_steps(steps) || names.override_trigger(trigger))
+    /// Why an event must not have `names`: they would set a conductor's state, a variable or a protected parameter, also
+    /// among those of the `trigger`.
+    pub(super) fn refusal(&self, names: &OutsideNames, trigger: &RawJson) -> Option<&'static str> {
+        let Self::Invoke(Invoke { steps, .. }) = self else { return None };
+        names.override_trigger(trigger).then_some(messages::FINAL_PARAMETERS).or_else(|| names.refusal_by(steps))
     }
 
     /// Rejects the rule if `input` overrides a final parameter, or if the fire's `payload` redirects a credential among
