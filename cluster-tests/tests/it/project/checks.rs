@@ -92,6 +92,34 @@ fn a_function_that_cannot_load_replaces_nothing() {
 }
 
 #[test]
+fn a_single_write_checks_only_code_that_looks_broken() {
+    let (node, user) = start(Options::default());
+    let api = node.api();
+    user.write("a.js", "function main() { return { value: 1 }; }");
+    user.ok(&["action", "create", "a", "a.js"]);
+    assert_eq!(node.metric(STARTS), 0.0);
+    for (source, file, code, cause) in [
+        ("a.js", "a.js", BROKEN, "SyntaxError"),
+        ("a.js", "a.js", "function handler() {}", "main"),
+        ("a.py", "a.py", "def main(args):\nreturn {}\n", "IndentationError"),
+        ("f", "f/__main__.py", "def handler(args):\n    return {}\n", "cannot import name 'main'"),
+    ] {
+        user.write(file, code);
+        assert!(expect(&user, &format!("action update a {source}"), 1, "nothing was stored").contains(cause), "{code}");
+    }
+    assert_eq!(value(&api, "a"), 1);
+
+    println!("the runtime has the last word");
+    user.write("a.js", "globalThis['ma' + 'in'] = () => ({ value: 2 });");
+    user.ok(&["action", "update", "a", "a.js"]);
+    assert_eq!(value(&api, "a"), 2);
+
+    user.write("a.js", BROKEN);
+    user.ok(&["action", "update", "a", "a.js", "--no-check"]);
+    api.post("/actions/a?blocking=true", &json!({})).expect(502);
+}
+
+#[test]
 fn default_history_yields_to_the_quota() {
     let (node, user) = start(dev_options());
     let api = node.api();

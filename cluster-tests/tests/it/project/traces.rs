@@ -7,7 +7,7 @@ use super::start;
 /// Deploys `code` as line 7 of `file`, and returns what the failed deployment or else the failed call prints.
 fn failure(user: &ClientCommand, file: &str, code: &str) -> String {
     user.write(file, format!("{}{code}\n", "\n".repeat(6)));
-    let updated = user.run(&["action", "update", "f", file]);
+    let updated = user.run(&["action", "update", "f", file, "--no-check"]);
     let failed = if updated.code == 0 { user.run(&["action", "invoke", "f", "-r"]) } else { updated };
     format!("{}{}", failed.stdout, failed.stderr)
 }

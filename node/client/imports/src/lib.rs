@@ -10,11 +10,13 @@
 //! | `javascript`, `python` | parse, resolve, and lay out the upload |
 //! | `syntax` | what their parsers share |
 //! | `findings` | the files and problems that a search has found |
+//! | `doubts` | whether code looks as if it could not load |
 //! | `paths` | where a project ends |
 //!
 //! It reads files, runs nothing and uses no network. All of this crate is internal to Whisp.
 #![doc(hidden)]
 
+mod doubts;
 mod findings;
 mod javascript;
 mod paths;
@@ -29,7 +31,10 @@ use std::{
 };
 
 use self::findings::Findings;
-pub use self::paths::enclosing;
+pub use self::{
+    doubts::{FunctionCode, looks_broken},
+    paths::enclosing,
+};
 
 /// A function's file or folder.
 #[derive(Debug, Clone, Copy)]

@@ -101,8 +101,11 @@ fn a_function_forks_only_if_its_hooks_leave_no_shared_connection_or_database() {
     let record = site.api.invoke_to_record("uncommitted.py", &json!({}));
     assert!(result(&record)["isFork"] == false && record.to_string().contains("commit it"), "{record}");
 
-    // Without `--check`, a function that cannot load is still stored.
-    site.user.write("broken.py", "1 / 0");
+    // Without `--check`, only a mistake in the code itself is refused.
+    site.user.write("broken.py", "import absent\ndef main(args): pass");
+    let refused = site.user.run(&["action", "create", "broken", "broken.py", "--fork"]);
+    assert!(refused.code == 1 && refused.stderr.contains("nothing was stored"), "{refused:?}");
+    site.user.write("broken.py", "open('absent')\ndef main(args): pass");
     let created = site.user.run(&["action", "create", "broken", "broken.py", "--fork"]);
     assert!(created.code == 0 && created.stderr.contains("cannot load"), "{created:?}");
 }

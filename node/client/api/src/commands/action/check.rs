@@ -1,16 +1,21 @@
 //! `--check` and `--no-check` of `whisp action create` and `update`.
+//!
+//! A check starts a container and runs the function's top level. Without these flags, the host therefore checks only code
+//! that forks or that looks broken.
 
 use protocol::annotations::FORK;
+use whisp_imports::FunctionCode;
 use whisp_plan::BuildNeed;
-use whisp_public_api::bodies::builds::LoadOutcome;
+use whisp_public_api::bodies::builds::{LoadFailure, LoadOutcome};
 
 use crate::{
     Error, Reply, Route,
     build::{
         BuildRequest,
         check::{self, FunctionUpdate, Preparation},
+        zip_tree,
     },
-    commands::entity::{Definition, Target},
+    commands::entity::{Definition, Exec, Target},
     output, platform,
 };
 
@@ -19,7 +24,7 @@ pub(super) struct CheckFlags {
     /// Initialize the function first, without calling it, and store it only if it loads
     #[arg(long, conflicts_with_all = ["no_check", "sequence"])]
     check: bool,
-    /// Store the function even if packages that it needs cannot be installed
+    /// Store the function even if it cannot load, or if packages that it needs cannot be installed
     #[arg(long)]
     no_check: bool,
 }
@@ -49,6 +54,8 @@ impl CheckFlags {
         let update = FunctionUpdate { client, name: &target.name, body, code, build: &build, waits: true };
         let preparation = if self.check {
             check(&update)?
+        } else if body.exec.as_ref().is_some_and(looks_broken) && client.build_support().is_ok_and(|it| it.checks) {
+            settle_doubt(&update)?
         } else if tries_fork && client.build_support()?.checks {
             try_fork(&FunctionUpdate { waits: false, ..update })?
         } else {
@@ -58,10 +65,35 @@ impl CheckFlags {
     }
 }
 
-/// Says why the function would start without a fork. Unlike `--check`, it lets one that cannot load be stored.
+fn looks_broken(exec: &Exec) -> bool {
+    let Some(text) = &exec.code else { return false };
+    let archive = zip_tree(text);
+    let code = archive.as_ref().map_or(FunctionCode::Text(text), FunctionCode::Archive);
+    whisp_imports::looks_broken(&exec.kind, exec.main.as_deref().unwrap_or("main"), code)
+}
+
+/// Refuses code that looks broken if it indeed cannot load.
+fn settle_doubt(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
+    let (outcome, preparation) = update.check()?;
+    if let LoadOutcome::Failed(failure) = &outcome {
+        return Err(refusal(failure));
+    }
+    if let Some(reason) = outcome.skip_reason() {
+        output::warning(format_args!(
+            "the code may have a syntax error or lack its function, and is not checked. {reason}"
+        ));
+    }
+    check::warnings(&outcome).iter().for_each(output::warning);
+    Ok(preparation)
+}
+
+/// Says why the function would start without a fork. Unlike `--check`, it refuses only a mistake in the code itself.
 fn try_fork(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
     let (outcome, preparation) = update.check()?;
     if let LoadOutcome::Failed(failure) = &outcome {
+        if check::is_in_source(failure) {
+            return Err(refusal(failure));
+        }
         output::warning(format_args!("the function cannot load: {}", output::clean(&check::failure_summary(failure))));
     }
     if let Some(reason) = outcome.skip_reason() {
@@ -77,14 +109,19 @@ fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> 
     }
     let (outcome, preparation) = update.check()?;
     if let LoadOutcome::Failed(failure) = &outcome {
-        check::failure_lines(failure).iter().for_each(|line| output::stderr_line(line));
-        return Err(Error::Failed("the function cannot load, so nothing was stored".to_owned()));
+        return Err(refusal(failure));
     }
     if let Some(reason) = outcome.skip_reason() {
         return Err(unchecked(reason));
     }
     check::warnings(&outcome).iter().for_each(output::warning);
     Ok(preparation)
+}
+
+/// Prints the cause.
+fn refusal(failure: &LoadFailure) -> Error {
+    check::failure_lines(failure).iter().for_each(|line| output::stderr_line(line));
+    Error::Failed("the function cannot load, so nothing was stored; --no-check stores it anyway".to_owned())
 }
 
 fn unchecked(reason: &str) -> Error {
