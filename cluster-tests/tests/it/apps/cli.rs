@@ -4,6 +4,7 @@ mod flags;
 mod operating;
 mod recipe;
 mod tags;
+mod variable_files;
 
 use std::fs;
 
@@ -134,7 +135,7 @@ fn a_build_that_writes_a_server_is_a_site_only_on_request() {
 fn a_variable_that_a_secret_replaces_gets_a_warning() {
     let (node, user) = start();
     node.api().put("/secrets/A", &json!({ "value": "secret" })).expect(200);
-    user.write("shop/server.js", server("one"));
+    user.write("shop/server.js", server("one") + "function main() {}");
     let warns = |arguments: &[&str]| {
         let finished = user.run(arguments);
         assert_eq!(finished.code, 0, "{finished:#?}");

@@ -16,6 +16,8 @@ mod references;
 mod script;
 #[doc(hidden)]
 pub mod tokens;
+#[doc(hidden)]
+pub mod variable_files;
 
 use std::{
     fs::File,

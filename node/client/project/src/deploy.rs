@@ -6,6 +6,7 @@
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
 //! | `plan`, `compare`, `triggers`, `apis`, `apps`, `schedules` | Compare each entity with the stored one and produce steps |
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
+//! | `variable_files` | Stops at code that would lack the variables of a local file such as `.env` |
 //! | `host_names` | Chooses and checks the host names of apps |
 //! | `purged` | Stops at an entity that calls a purged namespace |
 //! | `advice` | Warns of what a valid plan probably does not intend |
@@ -43,6 +44,7 @@ mod schedules;
 mod stamp;
 mod step;
 mod triggers;
+mod variable_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 

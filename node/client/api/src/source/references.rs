@@ -1,9 +1,9 @@
 //! Finds where a project names a file that it needs when it runs. Comments, documentation, tests and the scripts that
 //! deploy it do not count.
 
-use std::sync::LazyLock;
+use std::{borrow::Cow, sync::LazyLock};
 
-use regex::Regex;
+use regex::{Captures, Regex};
 use whisp_plan::{
     paths::{file_name, has_extension},
     secret_files::{has_variables, is_hidden},
@@ -51,19 +51,27 @@ pub(super) fn is_optional(name: &str) -> bool {
     has_variables(name) && file_name(name).starts_with('.')
 }
 
-fn is_code(name: &str) -> bool {
+pub(super) fn is_code(name: &str) -> bool {
     has_extension(name, WITH_SLASH_COMMENTS) || has_extension(name, WITH_HASH_COMMENTS)
+}
+
+/// The `text` of the file `name`, without its comments.
+pub(super) fn without_comments<'a>(name: &str, text: &'a str) -> Cow<'a, str> {
+    syntax(name).replace_all(text, |found: &Captures<'_>| found.name("text").map_or("\n", |it| it.as_str()).to_owned())
+}
+
+fn syntax(name: &str) -> &'static Regex {
+    match name {
+        _ if has_extension(name, WITH_SLASH_COMMENTS) => &SLASH_SYNTAX,
+        _ if has_extension(name, WITH_HASH_COMMENTS) => &HASH_SYNTAX,
+        _ => &SETTINGS_SYNTAX,
+    }
 }
 
 impl<'a> Source<'a> {
     /// In code, only a string that ends with a path counts. In other files and in commands, every word does.
     pub fn new(name: &str, text: &'a str) -> Self {
-        let syntax: &Regex = match name {
-            _ if has_extension(name, WITH_SLASH_COMMENTS) => &SLASH_SYNTAX,
-            _ if has_extension(name, WITH_HASH_COMMENTS) => &HASH_SYNTAX,
-            _ => &SETTINGS_SYNTAX,
-        };
-        let found = syntax.captures_iter(text).filter_map(|found| found.name("text"));
+        let found = syntax(name).captures_iter(text).filter_map(|found| found.name("text"));
         let paths = found.filter_map(|found| {
             let literal = LITERAL_PATH.captures(found.as_str().trim_matches(['"', '\'', '`']))?;
             Some((found.start(), literal[1].replace("\\\\", "/").replace('\\', "/")))

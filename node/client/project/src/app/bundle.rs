@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use whisp_client::{
     build::{self, BUILD_ANNOTATION, BuildRequest, PLAN_ANNOTATION},
     image::{CHOICE_ANNOTATION, FILES_ANNOTATION, ImageSource},
-    source::{self, native},
+    source::{self, native, variable_files::VariableFiles},
 };
 use whisp_plan::{
     BuildNeed, BuildPlan, FileTree, LocalBuild, PlanRefusal, PlanSettings,
@@ -76,6 +76,9 @@ pub(crate) struct Bundle {
     pub ignored: String,
     /// The refusal for a public app, if its files ask for a login.
     pub login: Option<String>,
+    pub variable_files: VariableFiles,
+    /// Whether the app's variables turn cgo off.
+    pub is_cgo_declined: bool,
     pub warnings: Vec<String>,
 }
 
@@ -149,6 +152,9 @@ impl AppSource {
         let filter = source::filter::Filter::of(&self.path).map_err(|error| error.to_string())?;
         let is_excluded = |name: &str| filter.excludes_by_name(name);
         bundle.warnings.extend(site_rules::check(&folder, &regular_files, &bundle.plan, is_excluded)?);
+        if self.image.is_none() {
+            bundle.variable_files = VariableFiles::of_app(&self.path, &bundle.plan, &bundle.files);
+        }
         if let Some(command) = bundle.plan.command().filter(|_| self.image.is_none()) {
             bundle.check_program(&folder, command)?;
         }
@@ -296,6 +302,8 @@ impl Bundle {
             imported: Vec::new(),
             ignored: String::new(),
             login: None,
+            variable_files: VariableFiles::default(),
+            is_cgo_declined: false,
             warnings: plan.warnings.clone(),
             plan,
         }
@@ -318,8 +326,9 @@ impl Bundle {
         self.plan.is_detected_site(&self.source.settings)
     }
 
-    /// Removes the warnings that the app's `variables` make untrue, and the stickiness that came with them.
+    /// Applies the app's `variables`. It removes the warnings that they make untrue, and the stickiness that came with those.
     pub fn with_variables(mut self, variables: &sqlite::Variables) -> Self {
+        self.is_cgo_declined = variables.get("CGO_ENABLED").is_some_and(|value| value.as_deref() == Some("0"));
         let loses_data = |bundle: &Self| bundle.warnings.iter().any(|warning| is_data_loss(warning));
         let has_volumes = loses_data(&self);
         sqlite::remove_false_warning(&FileTree::folder(&self.source.path), variables, &mut self.warnings);

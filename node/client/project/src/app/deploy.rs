@@ -163,6 +163,7 @@ impl Arguments {
         let source = self.source(build_secrets, variables.values().chain(kept_values).collect(), stored.as_ref())?;
         let Draft { bundle, settings, omitted } = self.draft(&host, source, stored.as_ref())?;
         let bundle = bundle.with_variables(&all_variables);
+        bundle.variable_files.check(&|name| all_variables.contains_key(name)).map_err(failed)?;
         stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
         if bundle.login.is_some() {
             let kept = stored.as_ref().map(|_| ingress::read(&host, &name)).transpose()?.unwrap_or_default();
@@ -273,6 +274,9 @@ impl Arguments {
         let all_variables = variables.resulting(&[], self.secrets.added());
         let bundle = bundle.with_variables(&all_variables);
         self.announce(&bundle, variables)?;
+        if let Err(cause) = bundle.variable_files.check(&|name| all_variables.contains_key(name)) {
+            output::warning(format_args!("the deployment stops unless the app has these variables already: {cause}"));
+        }
         let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
         self.describe(&bundle, &notes)
     }

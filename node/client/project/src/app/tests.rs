@@ -199,3 +199,79 @@ fn an_app_that_uses_postgresql_neither_loses_data_nor_is_sticky() {
         assert_eq!((warns, bundle.app.sticky), (loses_data, loses_data), "{code} {text} {url}");
     }
 }
+
+mod variable_files {
+    use super::bundled;
+
+    const SERVER: &str = "require('http').createServer().listen(process.env.PORT)";
+    const VARIABLES: &str = "PORT=1\nSET=1\nexport A=${SET}\n# B=1\nEMPTY=\nVITE_C=\"hush\nhush=hush\"\nhush==\n";
+    const ALL: &str = "A, VITE_C";
+
+    /// The names that a deployment with the variable `SET` misses.
+    #[track_caller]
+    fn missing(files: &[(&str, &str)]) -> String {
+        let bundle = bundled(&[&[("server.js", SERVER), (".env", VARIABLES)], files].concat(), &[]).unwrap();
+        let Err(refusal) = bundle.variable_files.check(&|name| name == "SET") else { return String::new() };
+        assert!(!refusal.contains("hush"), "{refusal}");
+        refusal.split_once("would lack ").unwrap().1.split_once(';').unwrap().0.to_owned()
+    }
+
+    #[test]
+    fn a_command_needs_the_variables_of_the_file_that_it_loads() {
+        for (start, expected) in [
+            ("node server.js", ""),
+            ("node --env-file=.env server.js", ALL),
+            ("node --env-file-if-exists=.env server.js", ALL),
+            ("node --env-file=.env.absent --env-file=.env server.js", ALL),
+            ("node --env-file=.env.absent server.js", ""),
+            ("A=1 node -r dotenv/config server.js", "VITE_C"),
+            ("dotenv -- node server.js", ALL),
+            ("dotenv -e .env.absent -- node server.js", ""),
+        ] {
+            let package = format!(r#"{{"scripts": {{"start": "{start}"}}}}"#);
+            assert_eq!(missing(&[("package.json", &package)]), expected, "{start}");
+        }
+        assert_eq!(missing(&[("Procfile", "web: sh run.sh"), ("run.sh", "set -a; . ./.env; node server.js")]), ALL);
+        let site = r#"{"scripts": {"build": "vite build"}, "devDependencies": {"vite": "6"}}"#;
+        let site = [("package.json", site), ("index.html", ""), ("server.js", "")];
+        assert_eq!(missing(&site), "VITE_C");
+        assert_eq!(
+            missing(&[&site[..], &[(".env.production", "VITE_C=1"), (".whispignore", "!.env.production")]].concat()),
+            ""
+        );
+    }
+
+    #[test]
+    fn code_needs_the_variables_of_the_file_that_it_loads() {
+        for (file, code, expected) in [
+            ("lib/a.js", "require('dotenv').config()", ALL),
+            ("lib/a.mjs", "import 'dotenv/config'", ALL),
+            ("lib/a.js", "dotenv.config({ path: path.join(__dirname, '../.env') })", ALL),
+            ("lib/a.js", "dotenv.config({ path: `${__dirname}/../.env` })", ALL),
+            ("lib/a.js", "dotenv.config({ path: '.env.test' })", ""),
+            ("lib/a.ts", "ConfigModule.forRoot({ isGlobal: true })", ALL),
+            ("lib/a.ts", "ConfigModule.forRoot({ ignoreEnvFile: true })", ""),
+            ("lib/a.js", "// require('dotenv').config()", ""),
+            ("a.test.js", "require('dotenv').config()", ""),
+            ("playwright.config.js", "require('dotenv').config()", ""),
+            ("lib/a.py", "load_dotenv(find_dotenv())", ALL),
+            ("lib/a.py", "model_config = SettingsConfigDict(env_file='.env')", ALL),
+            ("lib/a.py", "env_file = None", ""),
+        ] {
+            assert_eq!(missing(&[(file, code)]), expected, "{file}: {code}");
+        }
+    }
+
+    #[test]
+    fn only_the_files_own_line_in_the_ignore_file_decides() {
+        let code = ("lib/a.js", "process.loadEnvFile()");
+        for (list, line, expected) in [
+            (".whispignore", ".env", ""),
+            (".whispignore", "!.env", ""),
+            (".whispignore", ".*", ALL),
+            (".gitignore", ".env", ALL),
+        ] {
+            assert_eq!(missing(&[code, (list, line)]), expected, "{list}: {line}");
+        }
+    }
+}

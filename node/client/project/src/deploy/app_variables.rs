@@ -45,6 +45,10 @@ impl KeptVariables {
         Self { variables, secrets, is_any_adopted: declared.iter().any(|name| !marker.owns_variable(name)) }
     }
 
+    pub fn has(&self, name: &str) -> bool {
+        self.variables.iter().chain(&self.secrets).any(|kept| kept == name)
+    }
+
     pub fn warning(&self, app: &str) -> Option<String> {
         let names = [self.variables.as_slice(), &self.secrets].concat().join(" ");
         let remedy = format!("`whisp app env unset {app} {names}` removes them");

@@ -54,6 +54,7 @@ impl Planner<'_> {
         }
         self.warnings.extend(kept.warning(name));
         let entity = &entity;
+        self.check_variable_files(entity, &bundle.variable_files, stored.as_ref(), &|name| kept.has(name));
 
         let annotations = stored.iter().flat_map(|(stored, _)| stored.annotation_map()).collect::<Map<_, _>>();
         // `whisp app deploy` may have written them.

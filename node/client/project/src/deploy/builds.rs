@@ -20,6 +20,7 @@ impl Planner<'_> {
         let stored = self.stored_action(entity)?;
         let entity = self.with_image(entity, stored.as_ref().map(|(action, _)| action))?;
         let entity: &Entity = &entity;
+        self.check_variable_files(entity, &super::variable_files::of_function(entity), stored.as_ref(), &|_| false);
         let Some(build) = self.build_request(entity) else { return Ok(self.action_step(entity, stored.as_ref())) };
         // Another client may have stored the same source without building it.
         let is_rebuilt = stored.as_ref().is_some_and(|(stored, _)| {

@@ -28,6 +28,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 mod typescript;
+mod variable_files;
 mod wrangler;
 
 use protocol::app::Form;

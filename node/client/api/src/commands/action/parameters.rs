@@ -1,6 +1,6 @@
-//! The flag `--env`, the protection of parameters, and the warning about the parameters that an update removes.
+//! The flag `--env`, the protection of parameters, and those that a write removes or lacks.
 
-use protocol::annotations::{CONDUCTOR, WEB_EXPORT};
+use protocol::annotations::{CONDUCTOR, SECRETS, WEB_EXPORT};
 use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use crate::{
@@ -11,6 +11,7 @@ use crate::{
     },
     platform, protection,
     secrets::parse_name,
+    source::variable_files::VariableFiles,
 };
 
 /// Adds `protect-parameters` to the `annotations` of a write that makes a web action or a flow, unless its owner has decided.
@@ -61,12 +62,36 @@ pub(super) fn removal_warning(target: &Target, stored: &Entity, given: &[Pair]) 
         return None;
     }
     // An action is shown with the parameters of its package, which stay.
-    if let Some(package) = target.name.package.clone() {
-        let package = Name { package: None, entity: package, ..target.name.clone() };
-        let inherited =
-            target.client.get_as::<Entity>(&package.route(Collection::Packages)).unwrap_or_default().parameters;
-        removed.retain(|old| !inherited.iter().any(|it| it.key == old.key && it.value.get() == old.value.get()));
-    }
+    let inherited = inherited(target);
+    removed.retain(|old| !inherited.iter().any(|it| it.key == old.key && it.value.get() == old.value.get()));
     let keys: Vec<&str> = removed.iter().map(|parameter| parameter.key.as_str()).collect();
     (!keys.is_empty()).then(|| format!("an update replaces all parameters, so it removed {}", keys.join(", ")))
+}
+
+/// Fails if the function would lack a variable that it loads from one of the withheld `files`. It is written with the
+/// `given` parameters, which replace the stored ones, and with `secrets` unless it keeps its own.
+pub(super) fn check_variable_files(
+    target: &Target,
+    files: &VariableFiles,
+    given: &[Pair],
+    secrets: Option<&[String]>,
+) -> Result<(), Error> {
+    if files.is_empty() {
+        return Ok(());
+    }
+    let (stored, inherited) = (target.find()?.unwrap_or_default(), inherited(target));
+    let kept_secrets: Vec<String> = stored.annotation(SECRETS).unwrap_or_default();
+    let own = if given.is_empty() { stored.parameters.as_slice() } else { given };
+    let is_set = |name: &str| {
+        own.iter().chain(&inherited).any(|parameter| parameter.init && parameter.key == name)
+            || secrets.unwrap_or(&kept_secrets).iter().any(|secret| secret == name)
+    };
+    files.check(&is_set).map_err(Error::Usage)
+}
+
+/// The parameters of the action's package.
+fn inherited(target: &Target) -> Vec<Pair> {
+    let Some(package) = target.name.package.clone() else { return Vec::new() };
+    let package = Name { package: None, entity: package, ..target.name.clone() };
+    target.client.get_as::<Entity>(&package.route(Collection::Packages)).unwrap_or_default().parameters
 }

@@ -18,7 +18,7 @@ use crate::{
     },
     image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
     output, platform, secrets,
-    source::{self, Code, NATIVE_IMAGE, project},
+    source::{self, Code, NATIVE_IMAGE, project, variable_files::VariableFiles},
 };
 
 /// The largest integer that JavaScript represents exactly.
@@ -190,6 +190,11 @@ impl Put {
         if !definition.del_annotations.iter().any(|key| key == SECRETS) {
             let replaced = definition.parameters.iter().filter(|pair| pair.init && names.contains(&pair.key));
             replaced.for_each(|pair| secrets::warn_of_replaced_variable(&pair.key));
+        }
+        if let Some((folder, code)) = path.zip(definition.exec.as_ref().and_then(|exec| exec.code.as_deref())) {
+            let secrets = (!self.secrets.is_empty() || annotations.contains_key(SECRETS)).then_some(names.as_slice());
+            let files = VariableFiles::of_function(folder, code);
+            parameters::check_variable_files(&target, &files, &definition.parameters, secrets)?;
         }
         if !self.secrets.is_empty() {
             annotations.insert(SECRETS.to_owned(), raw(names));

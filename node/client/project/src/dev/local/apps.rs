@@ -1,11 +1,11 @@
 //! Adapts a project's apps to a node that has no domains or sign-in, and whose containers share the machine's ports.
 //! Starts their workers.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use protocol::app::{ANNOTATION, ingress::AppAccess};
 use serde_json::json;
-use whisp_client::{Client, DEFAULT_NAMESPACE};
+use whisp_client::{Client, DEFAULT_NAMESPACE, source::variable_files::VariableFiles};
 
 use crate::{
     Project,
@@ -31,6 +31,10 @@ pub(super) fn adapt(project: &mut Project) {
         if let Some(hosts) = &mut app.hosts {
             hosts.retain(|host| !host.contains('.'));
             hosts.extend(hosts.is_empty().then(|| default_label(&entity.name)));
+        }
+        // It gets the variables of `.env`, and a warning for any other file.
+        if let Some(bundle) = &mut app.bundle {
+            Arc::make_mut(bundle).variable_files = VariableFiles::default();
         }
         app.ingress.https_redirect = None;
         if app.ingress.access == Some(AppAccess::Team) {

@@ -309,7 +309,7 @@ impl AppPlanner<'_> {
     /// Creates files that a command names and that may be absent.
     fn add_expected_files(&self, plan: &mut BuildPlan) {
         for call in &self.runtime_calls {
-            if let Some(file) = call.option(&["--env-file"]).and_then(|file| resolve(&call.dir, file)) {
+            for file in call.options(&["--env-file"]).into_iter().filter_map(|file| resolve(&call.dir, file)) {
                 plan.build.push(BuildStep::run(
                     format!("touch {}", quote_path(&file)),
                     "the server does not start without this file",

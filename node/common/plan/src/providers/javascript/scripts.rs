@@ -36,9 +36,13 @@ impl ProgramCall {
 
     /// The value in `NAME VALUE` or `NAME=VALUE`, for any of the `names`.
     pub fn option(&self, names: &[&str]) -> Option<&str> {
-        let mut words = self.arguments.iter().flat_map(|argument| argument.splitn(2, '='));
-        words.find(|word| names.contains(word))?;
-        words.next()
+        self.options(names).first().copied()
+    }
+
+    /// The values of an [option](Self::option) that may be repeated.
+    pub fn options(&self, names: &[&str]) -> Vec<&str> {
+        let words: Vec<&str> = self.arguments.iter().flat_map(|argument| argument.splitn(2, '=')).collect();
+        words.windows(2).filter(|pair| names.contains(&pair[0])).map(|pair| pair[1]).collect()
     }
 
     /// The first argument, or the empty string if that is an option or a path.

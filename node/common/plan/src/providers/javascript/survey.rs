@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+pub use super::variable_files::{LoadedVariables, loaded_variables};
 use super::{
     EXTENSIONS, action, install,
     manager::{LOCKFILES, YARN_SETTINGS},
