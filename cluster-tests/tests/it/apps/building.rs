@@ -151,4 +151,28 @@ packages:
             assert_eq!(user.json(&["deploy"])["changes"], json!([]), "{ignored}");
         }
     }
+
+    #[test]
+    fn go_is_compiled_here_without_cgo_only_on_request() {
+        let (node, mut user) = start();
+        user.set_variable("GOCACHE", whisp_testkit::cache::root().join("go"));
+        let module = "module example.test/shop\ngo 1.19\nrequire example.test/store v0.0.0\n";
+        user.write("shop/go.mod", format!("{module}replace example.test/store => ../store\n"));
+        user.write("shop/main.go", include_str!("../../../inputs/app.go"));
+        user.write("shop/store.go", "package main\nimport _ \"example.test/store\"\n");
+        user.write("store/go.mod", "module example.test/store\ngo 1.19\n");
+        user.write("store/stub.go", "package store\n");
+        user.write("manifest.yaml", "apps: {shop: {source: shop}}");
+        for driver in ["package store\nimport \"C\"\n", "//go:build cgo\n\npackage store\n"] {
+            user.write("store/driver.go", driver);
+            for command in [&DEPLOY[..], &["deploy"]] {
+                let refused = user.run(command);
+                assert!(refused.code != 0 && refused.stderr.contains("`example.test/store` uses cgo"), "{refused:#?}");
+            }
+        }
+        assert_eq!(user.json(&["action", "list"]), json!([]));
+        user.ok(&[&DEPLOY[..], &["--env", "CGO_ENABLED=0"]].concat());
+        user.ok(&DEPLOY);
+        assert!(page(&node).contains(" on 8080"));
+    }
 }

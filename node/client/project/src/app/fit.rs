@@ -104,11 +104,15 @@ impl Bundle {
         }
         let scratch = TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         let of_programs = self.plan.programs.do_without("The host does not build this app.")?;
+        let (folder, architecture) = (&self.source.path, support.architecture.as_deref());
         let mut bundle = self.source_for_old_nodes().bundle_with(&|plan, upload| {
             let target = plan.local_build.as_ref().ok_or("the folder has no Go program")?;
             for (index, (path, package)) in target.packages.iter().enumerate() {
                 let executable = scratch.path().join(index.to_string());
-                local_go::compile(&self.source.path, package, support.architecture.as_deref(), &executable)?;
+                if !self.is_cgo_declined {
+                    local_go::check_without_cgo(folder, package, architecture)?;
+                }
+                local_go::compile(folder, package, architecture, &executable)?;
                 upload.add_file(&executable, path)?;
             }
             Ok(())

@@ -1,5 +1,6 @@
 //! Go: a node compiles the main package for its own processor.
 
+pub(super) mod cgo;
 mod listeners;
 pub(super) mod modules;
 pub(super) mod programs;
@@ -27,16 +28,6 @@ use crate::{
 
 const NAME: &str = "go";
 const SOURCE_DEPTH: usize = 8;
-/// Without cgo, these packages do not compile, or compile to a stub.
-const CGO_PACKAGES: [&str; 7] = [
-    "C",
-    "github.com/mattn/go-sqlite3",
-    "gorm.io/driver/sqlite",
-    "github.com/jinzhu/gorm/dialects/sqlite",
-    "github.com/confluentinc/confluent-kafka-go",
-    "github.com/marcboeker/go-duckdb",
-    "github.com/chai2010/webp",
-];
 
 pub(crate) struct Go;
 
@@ -92,7 +83,6 @@ impl Provider for Go {
         let modules = Modules::read(tree)?;
         let sources = sources(tree);
         let imports = imports(&sources);
-        let cgo = imports.iter().find(|import| CGO_PACKAGES.iter().any(|package| is_within(import, package)));
         if plan.form() == Some(Form::Server) {
             plan.app_mut().command.get_or_insert_with(|| shell::run_file(EXECUTABLE));
             let has_flags = plan.command().is_some_and(|command| command.contains(' '));
@@ -119,24 +109,19 @@ impl Provider for Go {
                     "a node cannot compile this Go project, because {obstacle}; compile it, and deploy the executable"
                 );
             }
-            plan.warnings.extend(cgo.map(|package| {
-                format!("`{package}` needs cgo, which is off when the program is compiled on your machine")
-            }));
             return Ok(());
         }
 
         let toolchain = toolchain(tree, settings, &modules, &mut plan.warnings)?;
         plan.toolchains.push(toolchain);
         plan.needed.extend(embedded(tree, &sources));
-        plan.reasons.extend(cgo.map(|package| format!("`{package}` needs cgo")));
+        cgo::configure(tree, &modules, &sources, plan);
         let variables = [
-            ("CGO_ENABLED", if cgo.is_some() { "1" } else { "0" }),
             ("GOCACHE", "$WHISP_CACHE/go-build"),
             ("GOFLAGS", "-trimpath -modcacherw"),
             ("GOMODCACHE", "$WHISP_CACHE/go-mod"),
             ("GOTOOLCHAIN", "local"),
         ];
-        let variables = variables.into_iter().chain(cgo.map(|_| ("CC", "cc")));
         plan.build_env.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
         add_installation(tree, &modules, &imports, plan);
         add_compilation(settings, &targets, plan);
@@ -238,7 +223,7 @@ fn is_within(package: &str, module: &str) -> bool {
     Path::new(package).starts_with(module)
 }
 
-fn sources(tree: &FileTree) -> Vec<(String, String)> {
+pub(super) fn sources(tree: &FileTree) -> Vec<(String, String)> {
     let files = tree.find(SOURCE_DEPTH, &["vendor", "testdata", "examples"], programs::is_source);
     let sources = files.into_iter().filter_map(|file| Some((file.clone(), tree.read(&file)?)));
     sources.filter(|(_, text)| !programs::is_excluded(text)).collect()

@@ -30,6 +30,27 @@ fn a_go_command_selects_and_names_the_program() {
 }
 
 #[test]
+fn cgo_is_on_if_the_program_would_differ_without_it() {
+    let indirect = "require github.com/mattn/go-sqlite3 v1.14.0 // indirect\n";
+    let for_tests = format!("require gorm.io/driver/sqlite v1.5.0\n{indirect}");
+    for (module, source, expected) in [
+        ("", "package main", "0"),
+        ("", "package main\nimport _ \"github.com/mattn/go-sqlite3\"", "1"),
+        ("", "//go:build cgo\npackage main", "1"),
+        ("", "//go:build linux && (cgo || a)\npackage main", "1"),
+        ("", "//go:build !cgo && nocgo\npackage main", "0"),
+        (indirect, "package main", "1"),
+        (&for_tests, "package main", "0"),
+    ] {
+        let files = [("go.mod", module), ("main.go", GO_MAIN), ("a.go", source)];
+        let function = crate::plan_action(&tree(&files), &settings(json!({ "kind": "go:default" }))).unwrap();
+        for plan in [planned(&files, json!({})), function] {
+            assert_eq!(plan.build_env["CGO_ENABLED"], expected, "{module} {source}");
+        }
+    }
+}
+
+#[test]
 fn a_pinned_go_is_never_older_than_the_module_needs() {
     for (pin, range, warnings) in [("1.25", "1.25", 0), ("1.22", "1.22.x >=1.22.3", 0), ("1.21", ">=1.22.3", 1)] {
         let files = [("go.mod", "go 1.20\r\ntoolchain go1.22.3// a\r\n"), ("main.go", GO_MAIN), (".go-version", pin)];

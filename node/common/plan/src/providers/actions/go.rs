@@ -8,13 +8,15 @@ use super::{ActionBuild, ActionLanguage, EXECUTABLE};
 use crate::{
     BuildStep, PlanRefusal,
     providers::go::{
+        cgo,
         modules::{MODULE, Modules, WORKSPACE},
         programs::{is_excluded, is_source},
+        sources,
     },
     version::components,
 };
 
-const BUILD_ENV: [(&str, &str); 3] = [("CGO_ENABLED", "0"), ("GOTOOLCHAIN", "local"), ("GOCACHE", "$WHISP_CACHE/go")];
+const BUILD_ENV: [(&str, &str); 2] = [("GOTOOLCHAIN", "local"), ("GOCACHE", "$WHISP_CACHE/go")];
 
 pub(crate) const GO: ActionLanguage = ActionLanguage {
     tool: Tool::Go,
@@ -27,7 +29,9 @@ pub(crate) const GO: ActionLanguage = ActionLanguage {
 
 fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     let function = find_function(build)?;
-    require_go(build)?;
+    let modules = Modules::read(&build.tree)?;
+    require_go(build, &modules);
+    cgo::configure(&build.tree, &modules, &sources(&build.tree), &mut build.plan);
     build.plan.build_env.extend(BUILD_ENV.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let precompile = "go build -trimpath bufio context encoding/json runtime/debug";
     build.plan.install.steps.push(BuildStep::run(precompile, "later builds reuse the compiled standard library"));
@@ -46,13 +50,12 @@ fn add_steps(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
     Ok(())
 }
 
-fn require_go(build: &mut ActionBuild<'_>) -> Result<(), PlanRefusal> {
+fn require_go(build: &mut ActionBuild<'_>, modules: &Modules) {
     let of_kind = build.settings.kind_version().unwrap_or("1.20");
-    match Modules::read(&build.tree)?.version.filter(|(version, _)| components(version) > components(of_kind)) {
-        Some((version, file)) => build.require_tool(Tool::Go, &version, format!("{file} names {version}")),
+    match modules.version.as_ref().filter(|(version, _)| components(version) > components(of_kind)) {
+        Some((version, file)) => build.require_tool(Tool::Go, version, format!("{file} names {version}")),
         None => build.require_tool(Tool::Go, of_kind, "the action is written in Go"),
     }
-    Ok(())
 }
 
 /// The function that the launcher calls, or `None` for a program with its own `main`.
