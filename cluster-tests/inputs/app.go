@@ -6,6 +6,7 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"time"
 )
 
 func main() {
@@ -14,6 +15,10 @@ func main() {
 	}
 	if port := os.Getenv("FIXED_PORT"); port != "" {
 		os.Setenv("PORT", port)
+	}
+	if port := os.Getenv("PRIVATE_PORT"); port != "" {
+		go http.ListenAndServe(":"+port, http.NotFoundHandler())
+		time.Sleep(3 * time.Second)
 	}
 	http.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { os.Exit(4) })
 	http.HandleFunc("/", func(response http.ResponseWriter, _ *http.Request) {

@@ -40,10 +40,12 @@ pub fn check_image(node: &TestNode, image: &str) {
     assert_eq!(visitor.get("/crash").status(), 502);
     assert_eq!(visitor.get("/").text().unwrap(), "hello on 3000");
 
-    let mut on_port_80 = definition(image, "FIXED_PORT", "80");
-    on_port_80["annotations"][0]["value"] = json!({ "form": "server" });
-    deploy(&api, "shop", &on_port_80);
-    assert_eq!(visitor.get("/").text().unwrap(), " on 80");
+    for private_port in ["80", "8081"] {
+        let mut with_private_port = definition(image, "PRIVATE_PORT", private_port);
+        with_private_port["annotations"][0]["value"] = json!({ "form": "server" });
+        deploy(&api, "shop", &with_private_port);
+        assert_eq!(visitor.get("/").text().unwrap(), " on 8080");
+    }
 
     // The image has no shell.
     let mut with_command = definition(image, "GREETING", "direct");
@@ -63,6 +65,14 @@ fn an_image_runs_as_an_app() {
         format!("dev = true\n[images]\nenabled = true\nkinds = []\ninsecure_registries = ['{}']", registry.address);
     let node = TestNode::start(program(), Options { config, ..Options::default() });
     check_image(&node, &format!("{}/shop:1", registry.address));
+
+    let exposed = json!({ "80/tcp": {}, "443/tcp": {} });
+    registry.push("web:1", &Image::compiled(&folder.path().join("server")).with("ExposedPorts", exposed));
+    let mut on_port_80 = definition(&format!("{}/web:1", registry.address), "FIXED_PORT", "80");
+    on_port_80["annotations"][0]["value"] = json!({ "form": "server" });
+    deploy(&node.api(), "shop", &on_port_80);
+    assert_eq!(Visitor::new(node.address(), "shop").get("/").text().unwrap(), " on 80");
+
     let missing = roll_out(&node.api(), "shop", &definition(&format!("{}/absent:1", registry.address), "A", ""));
     assert!(missing.expect(502)["error"].as_str().unwrap().contains("Failed to pull"));
 }

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 /// Answers with the port of the request. `/open` opens `$PORT` too, as a library would that the node does not read.
 fn listening(arguments: &str) -> Value {
     let source = format!(
-        "const create = () => require('http').createServer((request, response) => {{
-            if (request.url === '/open') create().listen(process.env['port'.toUpperCase()]);
+        "const open = () => create()['listen'](process.env['port'.toUpperCase()]);
+        const create = () => require('http').createServer((request, response) => {{
+            if (request.url === '/open') open();
             response.end(String(request.socket.localPort));
         }});
         create().listen({arguments});"
@@ -39,8 +40,11 @@ fn a_server_is_reached_where_it_listens() {
 #[test]
 fn a_backend_that_opens_long_before_the_apps_port_gets_no_request() {
     let node = TestNode::start(program(), Options::default());
-    deploy(&node.api(), "shop", &listening("4567, () => setTimeout(() => create().listen(process.env.PORT), 4000)"));
-    assert_eq!(Visitor::new(node.address(), "shop").json("/"), 8080);
+    // The node sees that the first reads the variable, and that the second does not name its other port.
+    for arguments in ["4567, () => setTimeout(open, 4000, process.env.PORT)", "+'4567', () => setTimeout(open, 4000)"] {
+        deploy(&node.api(), "shop", &listening(arguments));
+        assert_eq!(Visitor::new(node.address(), "shop").json("/"), 8080, "{arguments}");
+    }
 }
 
 mod slow {

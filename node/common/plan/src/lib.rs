@@ -67,7 +67,7 @@ pub use self::{
         StepOperation, ToolchainNeed,
     },
     other_languages::is_unbuilt_language_warning,
-    ports::may_use_port_variable,
+    ports::{may_use_port_variable, named_port},
     procfile::procfile_declares,
     providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error, reports_failed_download},
     providers::{javascript::survey as javascript, python::survey as python},

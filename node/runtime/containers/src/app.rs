@@ -237,21 +237,21 @@ impl AppServer {
         output: OutputSink,
         timeout: Duration,
     ) -> Result<(), CreateError> {
-        self.start_on_any_port(launch, output, timeout, Box::pin(async { false })).await
+        self.start_on_any_port(launch, output, timeout, Box::pin(async { None })).await
     }
 
-    /// Like [`Self::start`], but uses the one other port that the server opens if it `ignores_port_variable`. That
-    /// future is polled only once there is such a port.
+    /// Like [`Self::start`], but also accepts `own_port`, which the app names as its server's. That future is polled
+    /// only once the server has opened another port than `$PORT`.
     #[doc(hidden)]
     pub async fn start_on_any_port(
         self: &Arc<Self>,
         launch: &Launch,
         output: OutputSink,
         timeout: Duration,
-        ignores_port_variable: BoxFuture<'_, bool>,
+        own_port: BoxFuture<'_, Option<u16>>,
     ) -> Result<(), CreateError> {
         let port = self.spawn(launch, None, output, None).await?;
-        self.discover(port, ignores_port_variable, timeout).await
+        self.discover(port, own_port, timeout).await
     }
 
     /// Spawns the shell `command` instead of the server. `tee` gets its output too, without the node's notes.

@@ -28,6 +28,6 @@ pub mod uploaded;
 pub use config::RunConfig;
 pub use manifest::Manifest;
 #[doc(hidden)]
-pub use port::ExposedPort;
+pub use port::{ExposedPort, is_private_port};
 pub use reference::{Reference, ReferenceError, check_registry};
 pub use registry::{Access, Auth, PULL_COMMAND, PullError, Session, pull_main};

@@ -46,9 +46,21 @@ fn the_members_that_the_start_script_runs_are_built() {
 
 #[test]
 fn a_profiler_is_not_the_server() {
-    for (server, port) in [("s.ListenAndServe()", None), ("r.Run(\":3000\")", Some(3000)), ("", Some(6060))] {
+    for (server, port) in [("s.ListenAndServe()", None), ("r.Run(\":3000\")", Some(3000)), ("", None)] {
         let source = format!("package main\nhttp.ListenAndServe(\"localhost:6060\", nil)\n{server}");
         assert_eq!(planned(&[MODULE, ("main.go", &source)], json!({})).app.unwrap().port, port, "{server}");
+    }
+}
+
+#[test]
+fn the_constant_of_one_listener_among_several_is_not_the_servers_port() {
+    for server in ["http.ListenAndServe(address, app)", "import \"github.com/gin-gonic/gin\"\nr.Run()"] {
+        let source = format!("package main\ngo http.ListenAndServe(\":9100\", other)\n{server}");
+        assert_eq!(planned(&[MODULE, ("main.go", &source)], json!({})).app.unwrap().port, None, "{server}");
+    }
+    for source in ["other.listen(9464); app.listen(config.http)", "metrics.listen(9464); start(app)"] {
+        let files = [("package.json", r#"{"scripts": {"start": "node index.js"}}"#), ("index.js", source)];
+        assert_eq!(planned(&files, json!({})).app.unwrap().port, None, "{source}");
     }
 }
 

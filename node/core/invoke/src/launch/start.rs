@@ -14,7 +14,7 @@ use whisp_containers::{
     backend::{BinaryCode, CreateError, PreparedCode},
 };
 use whisp_entities::resolved::ResolvedAction;
-use whisp_plan::{FileTree, may_use_port_variable};
+use whisp_plan::{FileTree, may_use_port_variable, named_port};
 
 use super::{
     Failure, FailureKind, Launcher,
@@ -94,8 +94,8 @@ impl Launcher {
         let (launch, output) = self.prepare(work, action, lease, WEB, None).await?;
         let timeout = start_timeout(action);
         let deadline = Instant::now() + timeout;
-        let ignores_port_variable = Box::pin(ignores_port_variable(context, action, &launch.app));
-        server.start_on_any_port(&launch, output, timeout, ignores_port_variable).await?;
+        let own_port = Box::pin(own_port(context, action, &launch.app));
+        server.start_on_any_port(&launch, output, timeout, own_port).await?;
         probe::gate(self, action, server, deadline).await
     }
 
@@ -183,21 +183,21 @@ pub(crate) fn server_of(lease: &Lease) -> Result<Arc<AppServer>, Failure> {
     lease.container.app().cloned().ok_or_else(|| Failure::new(FailureKind::DidNotStart, NOT_AN_APP))
 }
 
-/// Whether requests may go to a port that neither the node nor the user has chosen. In doubt, they may not.
-async fn ignores_port_variable(context: &Context, action: &ResolvedAction, app: &App) -> bool {
-    if app.port.is_some() || app.form != Form::Server {
-        return false;
+/// The port that the app's own command or source gives its server instead of `$PORT`. In doubt, there is none.
+async fn own_port(context: &Context, action: &ResolvedAction, app: &App) -> Option<u16> {
+    if app.port.is_some() || app.form != Form::Server || action.ignores_port_variable.get() == Some(&false) {
+        return None;
     }
-    if let Some(known) = action.ignores_port_variable.get() {
-        return *known;
-    }
-    let Ok(source) = context.entities.source(action).await else { return false };
+    // The code of an image holds only static files.
+    let is_image = matches!(Base::of(&action.action.exec), Some(Base::Image(_)));
+    let source = if is_image { None } else { context.entities.source(action).await.ok()? };
     let command = app.command.clone().unwrap_or_default();
     let search = move || {
-        let tree = source.map_or_else(|| Ok(FileTree::empty()), |source| FileTree::zip(&source[..]));
-        tree.is_ok_and(|tree| !may_use_port_variable(&tree, &command))
+        let tree = source.map_or_else(|| Ok(FileTree::empty()), |source| FileTree::zip(&source[..])).ok()?;
+        Some((!may_use_port_variable(&tree, &command), named_port(&tree, &command)))
     };
-    task::blocking(search).await.is_ok_and(|found| *action.ignores_port_variable.get_or_init(|| found))
+    let (ignores_variable, port) = task::blocking(search).await.ok()??;
+    port.filter(|_| *action.ignores_port_variable.get_or_init(|| ignores_variable))
 }
 
 fn start_failed(context: &Context, action: &ResolvedAction, server: &AppServer, error: CreateError) -> Failure {

@@ -25,22 +25,23 @@ const LIST_INTERVAL: Duration = Duration::from_millis(200);
 const FIRST_CONNECTION_EXPIRY: Duration = Duration::from_millis(100);
 
 impl AppServer {
-    /// Waits until the server listens on `port` or, if it `ignores_port_variable`, on a suitable other one.
+    /// Waits until the server listens on `port` or on `own_port`. Any other port may be private, even if it is the only one
+    /// so far.
     pub(super) async fn discover(
         self: &Arc<Self>,
         port: u16,
-        ignores_port_variable: BoxFuture<'_, bool>,
+        own_port: BoxFuture<'_, Option<u16>>,
         timeout: Duration,
     ) -> Result<(), CreateError> {
         let began = Instant::now();
         let mut open = OpenPorts::default();
-        let ignores_port_variable = ignores_port_variable.shared();
+        let own_port = own_port.shared();
         let elsewhere = async {
             loop {
                 time::sleep(LIST_INTERVAL).await;
                 let listeners = self.process.listeners().await;
                 if let Some(other) = open.observe(listeners, began.elapsed())
-                    && ignores_port_variable.clone().await
+                    && own_port.clone().await == Some(other)
                     && let Some(address) = self.reach(other).await
                 {
                     return address;

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
+use whisp_images::is_private_port;
+
 /// How long another port must be the only candidate, because a server may open `$PORT` second.
 const GRACE: Duration = Duration::from_secs(2);
 const HTTP_PORT: u16 = 80;
@@ -16,7 +18,7 @@ pub(super) struct OpenPorts {
 }
 
 impl OpenPorts {
-    /// Records `listeners`, seen at `elapsed` after the start. Returns the port that can replace `$PORT`.
+    /// Records `listeners`, seen at `elapsed` after the start. Returns the port that can replace `$PORT` if the app names it.
     pub fn observe(&mut self, listeners: Vec<SocketAddr>, elapsed: Duration) -> Option<u16> {
         let ports: BTreeSet<u16> = listeners.iter().filter(|it| is_public(it)).map(SocketAddr::port).collect();
         self.listeners = listeners.into_iter().collect();
@@ -42,15 +44,10 @@ impl OpenPorts {
     }
 }
 
-/// Whether `listener` may get visitors' requests although the user has not named it. One on loopback may be a backend
+/// Whether `listener` may get visitors' requests without `--port`. One on loopback may be a backend
 /// that trusts its callers.
 fn is_public(listener: &SocketAddr) -> bool {
-    let port = listener.port();
-    let is_tls = matches!(port, 443 | 8443);
-    let is_other_service = matches!(port, 22 | 3306 | 4369 | 5432 | 6379 | 11211 | 27017);
-    let is_debugger_or_metrics = matches!(port, 2112 | 5005 | 5678 | 6060 | 9090..=9999);
-    let is_ephemeral = port >= 32768;
-    listener.ip().is_unspecified() && !(is_tls || is_other_service || is_debugger_or_metrics || is_ephemeral)
+    listener.ip().is_unspecified() && !is_private_port(listener.port())
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! Tells a Go program's server from the listeners of its profiler and its metrics.
 
 use super::programs::is_source;
-use crate::{FileTree, ports::only_port};
+use crate::{
+    FileTree,
+    ports::{only_port, port_of_every_listener},
+};
 
 /// The port that the server has as a constant, with its file.
 pub(super) fn fixed_port(tree: &FileTree) -> Option<(u16, String)> {
@@ -12,9 +15,12 @@ pub(super) fn fixed_port(tree: &FileTree) -> Option<(u16, String)> {
     let address =
         pattern!(r#"(?:\b(?:ListenAndServe|Run|Start|Listen)\((?:"tcp",\s*)?|\bAddr:\s*)"[\w.]*:([0-9]{4,5})""#);
     let main: Vec<_> = all.iter().map(|(file, text)| (file.clone(), without_diagnostics(text))).collect();
-    let any_listener = pattern!(r"\.(?:Listen\w*|Serve|Run|Start)\(");
-    let has_other_listener = main.iter().any(|(_, text)| any_listener.is_match(text));
-    only_port(if has_other_listener { &main } else { &all }, &[address])
+    let listeners = if all.iter().any(|(_, text)| pattern!("gin-gonic/gin|labstack/echo").is_match(text)) {
+        pattern!(r"\.(?:ListenAndServe|Listen|Run|Start)\(")
+    } else {
+        pattern!(r"\.(?:ListenAndServe|Listen)\(")
+    };
+    port_of_every_listener(&main, &[address], listeners)
 }
 
 /// The default of the flag `-port`, if a node would take that port for an exporter's.

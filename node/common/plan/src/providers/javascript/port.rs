@@ -1,7 +1,10 @@
 //! Finds the port of a server that ignores `$PORT`.
 
 use super::{EXTENSIONS, entry::listens, project::Project};
-use crate::{paths::normalized, ports::only_port};
+use crate::{
+    paths::normalized,
+    ports::{only_port, port_of_every_listener},
+};
 
 /// Where `@hono/node-server` listens by default.
 const HONO_PORT: u16 = 3000;
@@ -30,5 +33,6 @@ pub(super) fn in_sources(project: &Project, command: &str) -> Option<(u16, Strin
     ];
     let has_default_port = |(_, text): &&(String, String)| pattern!(r"\bserve\(\s*\w+\s*\)").is_match(text);
     let default = sources.iter().find(has_default_port).filter(|_| project.uses("@hono/node-server"));
-    only_port(&sources, &constants).or(default.map(|(file, _)| (HONO_PORT, file.clone())))
+    let listeners = pattern!(r#"\.listen\(\s*[^'"`\s)]|\bserve\("#);
+    port_of_every_listener(&sources, &constants, listeners).or(default.map(|(file, _)| (HONO_PORT, file.clone())))
 }

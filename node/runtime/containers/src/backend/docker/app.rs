@@ -184,7 +184,7 @@ impl AppProcess for DockerApp {
 
     async fn listeners(&self) -> Vec<SocketAddr> {
         let Some(pid) = self.root_pid().await else {
-            // The node cannot list the sockets. It can still find a server whose image exposes the wrong port.
+            // The node cannot list the sockets. It can still name the port of a server whose image exposes the wrong one.
             let usual = SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT));
             return if self.connect(usual).await.is_ok() { vec![usual] } else { Vec::new() };
         };
