@@ -265,31 +265,6 @@ mod slow {
     }
 
     #[test]
-    fn a_server_error_warns_without_a_probe_and_fails_the_deployment_with_one() {
-        let (_node, user) = start();
-        user.write(
-            "shop/server.js",
-            "require('http').createServer((_, r) => r.writeHead(500).end()).listen(process.env.PORT);",
-        );
-        let finished = user.run(&["app", "deploy", "shop", "shop"]);
-        assert!(finished.code == 0 && finished.stderr.contains("answered 500 to GET /"), "{finished:#?}");
-        assert!(
-            refusal(&user, &["app", "deploy", "shop", "shop", "--probe", "/"]).contains("The probe / answered 500")
-        );
-
-        for (location, warning) in
-            [("/signin", Some("answered 500")), ("/", Some("redirect loop")), ("//other.localhost/signin", None)]
-        {
-            let handler = format!("(q, r) => r.writeHead(q.url == '/' ? 302 : 500, {{location: '{location}'}}).end()");
-            let server = format!("require('http').createServer({handler}).listen(process.env.PORT);");
-            user.write("shop/server.js", server.as_str());
-            let finished = user.run(&["app", "deploy", "shop", "shop"]);
-            assert_eq!(finished.code, 0, "{finished:#?}");
-            assert_eq!(finished.stderr.contains(warning.unwrap_or("GET /")), warning.is_some(), "{finished:#?}");
-        }
-    }
-
-    #[test]
     fn a_manifest_deploys_apps_and_their_export_deploys_again() {
         let (node, user) = start();
         let manifest = "project:\n  name: shop\n  apps:\n    site: {source: site, spa: true}\n  packages:\n    \

@@ -83,10 +83,109 @@ fn a_server_that_keeps_failing_its_probe_is_replaced() {
     assert_eq!(kept, [true, true, false]);
 }
 
+/// Deploys a server whose `handler` sees the request's `host` and `path`, and calls `send(status, body, headers)`. Returns
+/// the error of a deployment that fails.
+fn try_handler(user: &ClientCommand, handler: &str, arguments: &[&str]) -> Result<(), String> {
+    let server = format!(
+        "require('http').createServer(({{ headers, url: path }}, response) => {{
+            const host = headers.host.split(':')[0];
+            const send = (status, body, headers) => response.writeHead(status, headers).end(body);
+            {handler}
+        }}).listen(process.env.PORT);"
+    );
+    user.write("shop/server.js", server);
+    let finished = user.run(arguments);
+    if finished.code == 0 { Ok(()) } else { Err(finished.stderr) }
+}
+
+const DEPLOY: [&str; 4] = ["app", "deploy", "shop", "shop"];
+const REJECTS_HOST: &str = "rejects its host name shop.localhost";
+
+#[track_caller]
+fn assert_refused(outcome: Result<(), String>, cause: &str) {
+    assert!(outcome.as_ref().is_err_and(|error| error.contains(cause)), "no `{cause}` in {outcome:?}");
+}
+
+#[test]
+fn a_version_that_would_fail_every_visitor_is_not_deployed() {
+    let node = TestNode::start(program(), Options::default());
+    let user = ClientCommand::new(&node);
+    user.write("manifest.yaml", "apps: {shop: {source: shop}}");
+    let only_local = "send(host == 'localhost' ? 200 : 400)";
+    for command in [&DEPLOY[..], &["deploy"]] {
+        assert_refused(try_handler(&user, "send(500)", command), "answered 500 to GET /");
+        assert_refused(try_handler(&user, only_local, command), REJECTS_HOST);
+        assert_eq!(user.json(&["app", "list"]), serde_json::json!([]));
+    }
+    try_handler(&user, "send(400, 'name a product')", &DEPLOY).unwrap();
+    assert_refused(try_handler(&user, only_local, &DEPLOY), REJECTS_HOST);
+    assert_eq!(Visitor::new(node.address(), "shop").get("/").text().unwrap(), "name a product");
+}
+
 mod slow {
     use rustix::process::Signal;
 
     use super::*;
+
+    #[test]
+    fn a_rejected_host_name_is_told_from_a_refusal_on_purpose() {
+        let node = TestNode::start(program(), Options::default());
+        let user = ClientCommand::new(&node);
+        for handler in [
+            "send(401)",
+            "send(403)",
+            "send(404)",
+            "send(405)",
+            "send(host == 'shop.localhost' ? 403 : 400)",
+            "path == '/' ? send(400, 'Invalid host parameter') : send(404)",
+            "send(path == '/' && host != 'localhost' ? 403 : 200)",
+        ] {
+            assert_eq!(try_handler(&user, handler, &DEPLOY), Ok(()), "{handler}");
+        }
+        for handler in [
+            "send(400, '<title>Bad Request (400)</title>')",
+            "send(host == '127.0.0.1' ? 403 : 400)",
+            "console.log('Blocked hosts:', host); send(403)",
+        ] {
+            assert_refused(try_handler(&user, handler, &DEPLOY), REJECTS_HOST);
+        }
+        let probed = [&DEPLOY[..], &["--probe", "/up"]].concat();
+        assert_refused(
+            try_handler(&user, "path == '/up' ? send(200) : send(403, 'Blocked host')", &probed),
+            REJECTS_HOST,
+        );
+
+        let second_name = "host == 'store.localhost' ? send(200) : send(400, 'Invalid host header')";
+        try_handler(&user, second_name, &[&DEPLOY[..], &["--host", "store"]].concat()).unwrap();
+    }
+
+    #[test]
+    fn a_broken_first_page_fails_a_deployment_unless_the_app_has_a_probe() {
+        let node = TestNode::start(program(), Options::default());
+        let user = ClientCommand::new(&node);
+        let redirect = |location| format!("send(path == '/' ? 302 : 500, '', {{location: '{location}'}})");
+        assert_refused(try_handler(&user, &redirect("/signin"), &DEPLOY), "answered 500");
+        assert_refused(try_handler(&user, &redirect("/"), &DEPLOY), "form a loop");
+        try_handler(&user, &redirect("//other.localhost/signin"), &DEPLOY).unwrap();
+        try_handler(&user, "send(process.uptime() < 2 ? 502 : 200)", &DEPLOY).unwrap();
+
+        let probed = |path| [&DEPLOY[..], &["--probe", path]].concat();
+        try_handler(&user, "send(path == '/up' ? 200 : 500)", &probed("/up")).unwrap();
+        assert_refused(try_handler(&user, "send(500)", &probed("/")), "The probe / answered 500");
+    }
+
+    #[test]
+    fn a_secret_that_makes_the_app_reject_its_host_name_fails_its_check() {
+        let node = TestNode::start(program(), Options::default());
+        let user = ClientCommand::new(&node);
+        user.write("hosts.env", "HOSTS=shop.localhost");
+        user.ok(&["secret", "import", "hosts.env"]);
+        let handler = "host == process.env.HOSTS ? send(200) : send(400, 'Invalid host header')";
+        try_handler(&user, handler, &[&DEPLOY[..], &["--secret", "HOSTS"]].concat()).unwrap();
+        user.write("hosts.env", "HOSTS=other.test");
+        assert_refused(try_handler(&user, handler, &["secret", "import", "hosts.env", "--check"]), REJECTS_HOST);
+        assert_eq!(Visitor::new(node.address(), "shop").get("/").status(), 200);
+    }
 
     /// One worker, which needs 8 s for `/slow`.
     const SYNC_SERVER: &str = r#"

@@ -259,7 +259,7 @@ mod slow {
     }
 
     #[test]
-    fn an_app_that_rejects_its_host_name_gets_a_warning() {
+    fn a_400_whose_cause_cannot_be_told_gets_a_warning() {
         let (_node, user) = start();
         let handler = "(q, r) => r.writeHead(q.headers.host.startsWith('shop.') ? 200 : 400).end()";
         user.write("shop/server.js", format!("require('http').createServer({handler}).listen(process.env.PORT)"));

@@ -1,27 +1,26 @@
 //! Checks in a rollout that a version starts and answers, by probing one of its containers.
 
 mod redirects;
+mod refusals;
+mod visit;
 
 use std::time::{Duration, Instant};
 
 use protocol::{FullyQualifiedName, Revision, app::Form};
-use url::Url;
 use whisp_base::task::boxed;
 use whisp_entities::{secrets::ProposedVariables, versions::Selector};
 
-use self::redirects::{MAX_REDIRECTS, Visit};
+pub(super) use self::visit::{FirstVisit, Server};
 use super::{Apps, Failure, FailureKind, Reuse, Target};
 use crate::{
     launch::{
-        probe::{AppOrigins, NoStatus, Probe, Response, attempt, exchange},
+        probe::{AppOrigins, Probe, Response, attempt, exchange},
         start_timeout,
     },
     sites::Sites,
 };
 
 const PEER_LOST: &str = "The node that started the app was lost.";
-/// The statuses of a page that fails. An app answers 503 on purpose, such as during maintenance.
-const BROKEN: [u16; 3] = [500, 502, 504];
 
 /// A version that has started and answered.
 #[doc(hidden)]
@@ -49,24 +48,21 @@ impl Apps {
     ) -> Result<Probed, Failure> {
         let target = self.target(name, Some(Selector::Revision(revision))).await?;
         sites.check(&self.0.context.entities, &target.action, &target.app).await?;
-        self.probe(name, &target).await
+        self.probe(&target).await
     }
 
     /// Starts a server of `target`, here or on a peer, probes it, tries the workers, and then starts its warm containers.
     /// Cancel safe.
     ///
-    /// Without a configured probe any response but a [regression](Self::refuse_regression) will do, because an app need not
-    /// serve `GET /`. But there must be one: a server such as gunicorn opens its port before it loads the app.
+    /// Without a configured probe any response that passes the [`FirstVisit`] will do, because an app need not serve
+    /// `GET /`. But there must be one: a server such as gunicorn opens its port before it loads the app.
     ///
     /// # Errors
     /// [`FailureKind::Unavailable`] says nothing about the version.
     #[boxed]
-    async fn probe(&self, name: &FullyQualifiedName, target: &Target) -> Result<Probed, Failure> {
-        let (has_server, path) = (has_server(target), target.app.probe.as_deref());
-        let probed = if has_server { self.probe_one(target, path).await? } else { Probed::default() };
-        if let Some(status) = probed.status.filter(|status| BROKEN.contains(status)) {
-            self.refuse_regression(name, target, status).await?;
-        }
+    async fn probe(&self, target: &Target) -> Result<Probed, Failure> {
+        let has_server = target.app.form != Form::Static && !target.app.no_web;
+        let probed = if has_server { self.probe_server(target).await? } else { Probed::default() };
         self.trials().try_workers(target, &ProposedVariables::default()).await?;
         if has_server {
             self.warm_up(target).await;
@@ -74,30 +70,22 @@ impl Apps {
         Ok(probed)
     }
 
-    /// Fails if `candidate`, which has answered `GET /` with `status`, would replace a version that does better. One that
-    /// cannot be asked is no reason to hold back its successor.
-    async fn refuse_regression(
-        &self,
-        name: &FullyQualifiedName,
-        candidate: &Target,
-        status: u16,
-    ) -> Result<(), Failure> {
-        let Ok(serving) = self.target(name, None).await else { return Ok(()) };
-        let works = has_server(&serving)
-            && self.probe_one(&serving, None).await.is_ok_and(|probed| probed.status.is_some_and(|it| it < 500));
-        if !works {
-            return Ok(());
-        }
-        let cause = format!(
-            "The app answered {status} to GET /, and the version in service does not. If that is intended, give the app a \
-             probe."
-        );
-        let output = candidate.action.mask_lines(self.connect(candidate, Reuse::Never).await?.last_output().await);
-        Err(Failure { kind: FailureKind::DidNotStart, cause, output })
+    #[boxed]
+    async fn probe_server(&self, target: &Target) -> Result<Probed, Failure> {
+        let (start_time, response) = self.first_response(target).await?;
+        let visit = FirstVisit::new(&self.0.launcher, &target.action, Server::OfVersion(self, target));
+        let status = if target.app.probe.is_some() {
+            visit.check_host_names().await?;
+            response.status
+        } else {
+            visit.check_first_page(response).await?
+        };
+        Ok(Probed { start_time, status: Some(status) })
     }
 
-    /// `path` is the configured probe. Without one, this reports the answer to `GET /`.
-    async fn probe_one(&self, target: &Target, path: Option<&str>) -> Result<Probed, Failure> {
+    /// The server's start time, and its response to the configured probe once that passes, or else to `GET /`.
+    async fn first_response(&self, target: &Target) -> Result<(Duration, Response), Failure> {
+        let path = target.app.probe.as_deref();
         let is_configured = path.is_some();
         let mut probe = Probe::new(&self.0.launcher, &target.action, path.unwrap_or("/"));
         let mut upstream = self.connect(target, Reuse::Never).await?;
@@ -108,20 +96,14 @@ impl Apps {
             let response = attempt(deadline, exchange(&mut upstream, &probe.request())).await;
             let outcome = response.as_ref().map(|response| response.status).map_err(|error| *error);
             let exit = match response {
-                Ok(Response { status: 400, .. }) if !is_configured && probe.has_untried_origin() => None,
-                Ok(response) if !is_configured => {
-                    drop(upstream);
-                    let status = self.follow_redirects(target, &probe, response, deadline).await?;
-                    return Ok(Probed { start_time, status: Some(status) });
-                }
-                Ok(Response { status: status @ ..400, .. }) => return Ok(Probed { start_time, status: Some(status) }),
+                Ok(response) if !is_configured || response.status < 400 => return Ok((start_time, response)),
                 Ok(_) => None,
                 Err(_) if upstream.is_peer_lost().await => {
                     return Err(Failure::unavailable(PEER_LOST));
                 }
                 Err(_) => upstream.exit().await,
             };
-            let may_retry = if is_configured { Instant::now() < deadline } else { outcome.is_ok() };
+            let may_retry = is_configured && Instant::now() < deadline;
             if exit.is_some() || !may_retry {
                 let exited = |exit| format!("The app {exit} before it answered.");
                 let cause = exit.map_or_else(|| probe.describe(&outcome), exited);
@@ -133,34 +115,4 @@ impl Apps {
             upstream = self.connect(target, Reuse::Never).await?;
         }
     }
-
-    /// The status with which a visitor ends up after `response`. It is the gateway's 502 or 504 for a page that does not
-    /// answer, and 508 for endless redirects.
-    async fn follow_redirects(
-        &self,
-        target: &Target,
-        probe: &Probe<'_>,
-        mut response: Response,
-        deadline: Instant,
-    ) -> Result<u16, Failure> {
-        let (scheme, authority) = probe.origin();
-        let Ok(url) = Url::parse(&format!("{scheme}://{authority}/")) else { return Ok(response.status) };
-        let mut visit = Visit::new(url, &probe.origins);
-        for _ in 0..MAX_REDIRECTS {
-            let Some(request) = visit.follow(&response) else { return Ok(response.status) };
-            let mut upstream = self.connect(target, Reuse::Never).await?;
-            let outcome = attempt(deadline, exchange(&mut upstream, &request)).await;
-            response = match outcome {
-                Ok(response) => response,
-                Err(_) if upstream.is_peer_lost().await => return Err(Failure::unavailable(PEER_LOST)),
-                Err(NoStatus::TimedOut) => return Ok(504),
-                Err(_) => return Ok(502),
-            };
-        }
-        Ok(if visit.follow(&response).is_some() { 508 } else { response.status })
-    }
-}
-
-fn has_server(target: &Target) -> bool {
-    target.app.form != Form::Static && !target.app.no_web
 }

@@ -30,8 +30,11 @@ const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much of a body is read, and for how long. Many servers log an error if a client leaves earlier.
 const MAX_BODY: u64 = 1 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
+/// How much of a refusal's body is kept, and how long it is awaited. Some pages name the cause after long styles.
+const MAX_REFUSAL: u64 = 64 << 10;
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this long, a 502 is taken for the app's own answer.
-const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the URLs at which visitors may reach an app, the likeliest first.
 #[doc(hidden)]
@@ -44,6 +47,15 @@ pub(crate) struct Response {
     pub location: Option<String>,
     /// The values of `Set-Cookie`.
     pub cookies: Vec<String>,
+    /// The start of a [refusal](Self::is_refusal) as it was received, with its head. Empty for other responses.
+    pub refusal: Vec<u8>,
+}
+
+impl Response {
+    /// Whether the status is one with which servers reject a host name.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self.status, 400 | 403 | 421)
+    }
 }
 
 /// Why an attempt got no status. The text is a predicate of the request.
@@ -98,18 +110,18 @@ async fn await_backend(launcher: &Launcher, action: &ResolvedAction, server: &Ap
     }
 }
 
-/// Waits for any response to `GET /` from a new `server`, if its app has no probe for [`gate`].
+/// Waits for any response to `GET /` from a new `server`. `None` if its app has a probe for [`gate`].
 pub(crate) async fn await_response(
     launcher: &Launcher,
     action: &ResolvedAction,
     server: &AppServer,
-) -> Result<(), CreateError> {
+) -> Result<Option<Response>, CreateError> {
     if action.app.as_ref().is_some_and(|app| app.probe.is_some()) {
-        return Ok(());
+        return Ok(None);
     }
     let probe = Probe::new(launcher, action, "/");
-    let outcome = attempt(Instant::now() + start_timeout(action), probe.connect_and_send(server)).await;
-    if outcome.is_ok() { Ok(()) } else { Err(CreateError::Developer(probe.describe(&outcome))) }
+    let outcome = attempt(Instant::now() + start_timeout(action), probe.response_of(server)).await;
+    outcome.map(Some).map_err(|error| CreateError::Developer(probe.describe(&Err(error))))
 }
 
 /// Repeated requests for one path of an app.
@@ -129,15 +141,19 @@ impl<'a> Probe<'a> {
     }
 
     pub async fn connect_and_send(&self, server: &AppServer) -> Result<u16, NoStatus> {
+        self.response_of(server).await.map(|response| response.status)
+    }
+
+    async fn response_of(&self, server: &AppServer) -> Result<Response, NoStatus> {
         let mut stream = server.connect().await.map_err(|_| NoStatus::Refused)?;
-        exchange(&mut stream, &self.request()).await.map(|response| response.status)
+        exchange(&mut stream, &self.request()).await
     }
 
     /// Like [`Self::connect_and_send`], but moves on from the host names that the app redirects or refuses.
     pub async fn status_for_accepted_host(&mut self, server: &AppServer) -> Result<u16, NoStatus> {
         loop {
             match self.connect_and_send(server).await {
-                Ok(300..500) if self.has_untried_origin() => self.turn += 1,
+                Ok(300..500) if self.try_next_origin() => {}
                 outcome => return outcome,
             }
         }
@@ -151,8 +167,16 @@ impl<'a> Probe<'a> {
         }
     }
 
-    pub fn has_untried_origin(&self) -> bool {
-        self.turn + 1 < self.origins.len()
+    /// The host name of the current attempt.
+    pub fn host(&self) -> &str {
+        self.origins.iter().cycle().nth(self.turn).and_then(Url::host_str).unwrap_or("localhost")
+    }
+
+    /// Moves on to an origin that has not been tried, and returns whether there is one.
+    pub fn try_next_origin(&mut self) -> bool {
+        let has_next = self.turn + 1 < self.origins.len();
+        self.turn += usize::from(has_next);
+        has_next
     }
 
     pub fn request(&self) -> String {
@@ -221,9 +245,14 @@ pub(crate) async fn exchange(
         }
         received.extend_from_slice(&chunk);
         if chunk.contains(&b'\n')
-            && let Some(response) = final_response(&received)?
+            && let Some(mut response) = final_response(&received)?
         {
-            // The status decides, whatever becomes of the body.
+            // The status stands, whatever becomes of the body.
+            if response.is_refusal() {
+                let mut start = (&mut *stream).take(MAX_REFUSAL);
+                let _ = timeout(REFUSAL_TIMEOUT, tokio::io::copy(&mut start, &mut received)).await;
+                response.refusal = received;
+            }
             let _ = timeout(BODY_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_BODY), &mut tokio::io::sink())).await;
             return Ok(response);
         }
@@ -269,6 +298,15 @@ mod tests {
         ] {
             let mut stream = tokio::io::join(response.as_bytes(), tokio::io::sink());
             assert_eq!(exchange(&mut stream, "").await.map(|it| it.status), expected, "{response:.40}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_body_of_a_refusal_is_kept() {
+        for (status, is_kept) in [(400, true), (404, false)] {
+            let head = format!("HTTP/1.1 {status} No\r\n\r\n");
+            let mut stream = tokio::io::join(head.as_bytes().chain(&b"cause"[..]), tokio::io::sink());
+            assert_eq!(exchange(&mut stream, "").await.unwrap().refusal.ends_with(b"cause"), is_kept);
         }
     }
 

@@ -62,7 +62,7 @@ mod tests {
         ] {
             let [first, second] = ["http://shop.test", "http://www.shop.test:81"].map(|url| Url::parse(url).unwrap());
             let cookies = vec!["a=1; Path=/".to_owned()];
-            let response = Response { status, location: Some(location.to_owned()), cookies };
+            let response = Response { status, location: Some(location.to_owned()), cookies, ..Response::default() };
             let next = Visit::new(first, &[second]).follow(&response);
             assert_eq!(next.as_deref().and_then(|head| head.split(' ').nth(1)), expected, "{location}");
             assert!(next.is_none_or(|head| head.contains("\r\ncookie: a=1\r\n")));

@@ -11,7 +11,10 @@ use whisp_entities::{EntityError, check_action_limits, resolved::ResolvedAction}
 
 use super::{Process, Trial, Trials};
 use crate::{
-    apps::{Failure, FailureKind, Inner},
+    apps::{
+        Failure, FailureKind, Inner,
+        probe::{FirstVisit, Server},
+    },
     launch::{AppCommand, probe, replaced::abandoned, server_of, start_timeout},
 };
 
@@ -81,8 +84,16 @@ impl TrialRun<'_> {
             server.note("whisp: this server only tries new variables, and gets no visitors");
             probe::await_response(&apps.launcher, action, &server).await
         };
-        let started = apps.context.meter.bill_while(&action.action, started).await;
-        started.map_err(|error| Failure { output: server.last_output(), ..Failure::of_start(action, error) })
+        let checked = async {
+            let failure = |error| Failure { output: server.last_output(), ..Failure::of_start(action, error) };
+            let response = started.await.map_err(failure)?;
+            let visit = FirstVisit::new(&apps.launcher, action, Server::OfTrial(&server));
+            match response {
+                Some(response) => visit.check_first_page(response).await.map(drop),
+                None => visit.check_host_names().await,
+            }
+        };
+        apps.context.meter.bill_while(&action.action, checked).await
     }
 
     async fn worker(&self, worker_type: &str) -> Result<(), Failure> {
