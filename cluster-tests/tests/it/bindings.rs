@@ -1,5 +1,6 @@
 //! Queued work whose caller loses access to a shared package.
 
+mod credentials;
 mod keys;
 mod shared_packages;
 

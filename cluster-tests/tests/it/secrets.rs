@@ -164,7 +164,12 @@ fn another_namespace_uses_encrypted_parameters_without_seeing_their_ciphertext()
     let read = customer.get("/packages/bound").expect(200);
     customer.put("/packages/bound?overwrite=true", &json!({ "parameters": read["parameters"] })).expect(200);
     assert_eq!(keys(read), json!(["region", "TOKEN"]));
-    check_runs(&customer, "bound");
+    assert_eq!(customer.invoke("bound/digest", &json!({})).expect(200)["response"]["result"]["digest"], DIGEST);
+    let accepted = customer.record(&customer.fire("bound/digest", &json!({})), Duration::from_secs(30));
+    assert_eq!(accepted["response"]["result"]["digest"], DIGEST);
+    // The provider's TOKEN would still be in effect.
+    let refused = customer.invoke("bound/digest", &json!({ "password": "given" })).text;
+    assert!(refused.contains("cannot set its parameter 'password'"), "{refused}");
     assert_eq!(keys(customer.delete("/packages/bound").expect(200)), json!(["region", "TOKEN"]));
 
     provider.put("/packages/own", &json!({ "binding": { "namespace": "_", "name": "db" } })).expect(200);

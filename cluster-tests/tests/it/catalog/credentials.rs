@@ -64,6 +64,7 @@ fn no_route_redirects_a_bound_credential() {
     check_secrets(&api, &invoker, &own, &other);
     check_trigger_parameters(&api, &invoker, &own, &other);
     check_map_parameters(&api, &invoker, &own, &other);
+    check_providers_credential(&node, &own, &other);
 
     let (address, port) = (other.server.address, other.server.address.port());
     let account = json!({ "url": own.url, "user": "u", "username": "u", "password": "p" });
@@ -82,15 +83,19 @@ fn no_route_redirects_a_bound_credential() {
 }
 
 #[test]
-fn encrypted_credentials_are_guarded_too_and_a_providers_also_from_deployers() {
+fn encrypted_credentials_are_guarded_too() {
     let config = format!("{ENCRYPTION}\n{}", dev_options().config);
     let node = TestNode::start(program(), Options { config, ..dev_options() });
     let (api, own, other) = (node.api(), Slack::start(), Slack::start());
     let invoker = Api::new(node.address(), &api.create_key("caller", "invoker"));
     check_routes(&api, &invoker, &own, &other);
     check_secrets(&api, &invoker, &own, &other);
+    check_providers_credential(&node, &own, &other);
+}
 
-    let operator = Api::new(node.address(), &node.create_user("whisk.system"));
+/// Not even a deployer redirects it.
+fn check_providers_credential(node: &TestNode, own: &Slack, other: &Slack) {
+    let (api, operator) = (node.api(), Api::new(node.address(), &node.create_user("whisk.system")));
     let shared = json!({ "publish": true, "parameters": pairs(&json!({ "url": own.url, "token": "provided" })) });
     operator.put("/packages/slack?overwrite=true", &shared).expect(200);
     assert!(super::invoke(&api, "slack/post", &other.message()).text.contains(REFUSAL));

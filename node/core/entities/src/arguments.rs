@@ -61,13 +61,14 @@ impl ResolvedAction {
         self.is_final && self.parameter(name).is_some_and(|parameter| !parameter.value.is_null())
     }
 
-    /// Whether input from outside must not have `name`: that of a variable or, `with_parameters`, of any parameter that
-    /// has a value.
+    /// Whether input from outside must not have `name`: that of a variable or, `with_parameters` or credentials, of any
+    /// parameter that has a value.
     pub fn reserves(&self, name: &str, with_parameters: bool) -> bool {
+        let with_parameters = with_parameters || self.has_credentials();
         self.parameter(name).is_some_and(|parameter| parameter.init || with_parameters && !parameter.value.is_null())
     }
 
-    fn parameter(&self, name: &str) -> Option<&Parameter> {
+    pub(crate) fn parameter(&self, name: &str) -> Option<&Parameter> {
         self.places.get(name).map(|place| &self.parameters.0[*place])
     }
 
@@ -115,7 +116,7 @@ impl ResolvedAction {
         for (key, value) in members.iter() {
             if let Some(place) = self.places.get(key) {
                 given[*place] = Some(value.get());
-                is_rewritten |= parameters[*place].init || self.is_default(key, value.get());
+                is_rewritten |= parameters[*place].init || self.needs_mark(key, value.get());
             }
         }
 
@@ -203,7 +204,7 @@ pub fn overlay(base: &RawJson, over: &RawJson) -> Result<RawJson, ObjectError> {
 }
 
 /// A value as an environment variable: a string is itself, `null` is empty, anything else its compact JSON.
-fn environment_text(json: &str) -> String {
+pub(crate) fn environment_text(json: &str) -> String {
     match json.trim() {
         "null" => String::new(),
         text if text.starts_with('"') => {

@@ -1,3 +1,6 @@
+//! A caller cannot redirect credentials that it may not read. For users' functions, `parameter` finds them and `guard` checks
+//! each call.
+//!
 //! Credentials that are bound to a built-in package go only to the destination that is bound with them.
 //!
 //! Callers override parameters, as in OpenWhisk, but most of them may not read the bound values. `connection` decides
@@ -9,6 +12,8 @@
 //!    parameters and read secrets, which merging cannot.
 
 mod connection;
+mod guard;
+mod parameter;
 mod run;
 
 use protocol::{
@@ -19,7 +24,11 @@ use protocol::{
 use serde::Deserialize;
 use whisp_containers::kinds::BUILTIN;
 
-pub use self::connection::{ConnectionParameters, CredentialRedirect};
+pub use self::{
+    connection::{ConnectionParameters, CredentialRedirect},
+    guard::{CredentialOverride, MergedCall, check_flow_input},
+};
+pub(crate) use self::{guard::CredentialGuard, parameter::is_credential};
 use crate::{
     arguments::{Arguments, ArgumentsError},
     encryption::Keyring,
@@ -27,6 +36,11 @@ use crate::{
 };
 
 impl ResolvedAction {
+    /// Whether it has a secret, or a credential among its parameters, that a [`MergedCall`] must not redirect.
+    pub fn has_credentials(&self) -> bool {
+        !self.guard.is_empty()
+    }
+
     /// Set if this is a built-in action that takes credentials.
     #[doc(hidden)]
     pub fn connection(&self) -> Option<ConnectionParameters> {
@@ -39,13 +53,15 @@ impl ResolvedAction {
         let Some(connection) = self.connection() else { return Vec::new() };
         let may_redirect = connection.check(&self.parameters, payload, &Keyring::default()).is_err();
         let mut deferred = connection.inherited(&self.parameters, payload);
-        deferred.retain(|(_, parameter)| may_redirect || self.secret_in(&parameter.value).is_some());
+        deferred.retain(|(_, parameter)| {
+            may_redirect || self.is_hidden_from_binding(parameter) || self.secret_in(&parameter.value).is_some()
+        });
         deferred.into_iter().map(|(name, _)| name).collect()
     }
 
     /// [`Self::arguments`] for a deployer of `namespace` who invokes this action directly. It could read the bound
     /// credentials and pass them itself, so it may send them anywhere, as in OpenWhisk. That excludes secrets, and the
-    /// encrypted parameters of another namespace.
+    /// credentials of another namespace.
     #[doc(hidden)]
     pub fn deployer_arguments(
         &self,
@@ -86,6 +102,11 @@ impl ResolvedAction {
         let trigger = Parameters(trigger.collect());
         let Some(&(credential, _)) = connection.inherited(&trigger, &payload).first() else { return Ok(()) };
         connection.check_destination(credential, &self.parameters.overlaid_by(&trigger), &payload, &Keyring::default())
+    }
+
+    /// A binding's author cannot read the provider's credentials, and so may not redirect them either.
+    fn is_hidden_from_binding(&self, credential: &Parameter) -> bool {
+        !self.is_own_code_of(&self.action.path.namespace) && !self.sharing.binding_keys.contains(&*credential.key)
     }
 
     /// The secret whose value replaces the bound `credential`. A feed gets the name instead, to follow its changes.

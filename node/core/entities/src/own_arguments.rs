@@ -2,7 +2,8 @@
 //!
 //! The node that stores a forwarded call has only the merged text, and released messages cannot gain a field. The text
 //! itself therefore tells the two apart: a parameter is written as `"key":value`, and a caller's equal argument as
-//! `"key": value`.
+//! `"key": value`. An action with credentials marks every argument that names a parameter in this way, so that the two can be told
+//! apart even after its parameters have changed.
 
 use protocol::json::{Members, ObjectWriter};
 use raft_store::mistakes::{self, Regression};
@@ -20,9 +21,7 @@ impl ResolvedAction {
         let members = Members::parse(merged).ok()?;
         let mut own = ObjectWriter::new(String::with_capacity(merged.len()));
         for (key, value) in members.iter() {
-            // The value is a slice of `merged`.
-            let offset = value.get().as_ptr().addr() - merged.as_ptr().addr();
-            let is_parameter = self.is_default(key, value.get()) && merged[..offset].ends_with(':');
+            let is_parameter = self.is_default(key, value.get()) && !Self::is_marked_own(merged, value.get());
             if !is_parameter {
                 own.raw(key, value.get());
             }
@@ -33,10 +32,20 @@ impl ResolvedAction {
     /// Adds a caller's argument to `merged` so that [`Self::own_arguments`] keeps it.
     pub(crate) fn write_own(&self, merged: &mut ObjectWriter, key: &str, value: &str) {
         let text = merged.value(key);
-        if self.is_default(key, value) && !mistakes::has(Regression::DropsArgumentsEqualToDefaults) {
+        if self.needs_mark(key, value) && !mistakes::has(Regression::DropsArgumentsEqualToDefaults) {
             text.push(' ');
         }
         text.push_str(value);
+    }
+
+    /// Whether a caller's argument could be taken for a parameter without its mark.
+    pub(crate) fn needs_mark(&self, key: &str, value: &str) -> bool {
+        self.is_default(key, value) || self.has_credentials() && self.places.contains_key(key)
+    }
+
+    /// Whether `value`, a slice of `merged`, has the mark of a caller's argument.
+    pub(crate) fn is_marked_own(merged: &str, value: &str) -> bool {
+        !merged[..value.as_ptr().addr() - merged.as_ptr().addr()].ends_with(':')
     }
 
     /// Whether the parameter `key` has the JSON text `value`.

@@ -29,8 +29,8 @@ const RESERVED: &str = "default";
 #[derive(Debug, Clone)]
 pub struct PackageWithContents {
     pub package: Package,
-    /// The provider's parameters, overridden by the binding's. Another namespace's variables and encrypted ones are left
-    /// out.
+    /// The provider's parameters, overridden by the binding's. Another namespace's credentials, variables and
+    /// encrypted ones are left out.
     pub parameters: Parameters,
     /// The provider's actions.
     pub actions: Vec<FullyQualifiedName>,

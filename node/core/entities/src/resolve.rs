@@ -17,6 +17,7 @@ use self::sharing::Sharing;
 use super::{
     Entities, EntityError, Source,
     cache::ReadCache,
+    credentials::CredentialGuard,
     reach::reach,
     resolved::ResolvedAction,
     versions::{Role, Selector, read_live},
@@ -68,7 +69,9 @@ impl Entities {
             let cache = &entities.0.caches.actions.0;
             let ticket = cache.begin();
             let (mut resolved, mut made_of) = read(&entities.0.meta, &caller, &name)?;
-            entities.bind_secrets(Arc::make_mut(&mut resolved.action), &mut made_of)?;
+            let action = Arc::make_mut(&mut resolved.action);
+            entities.bind_secrets(action, &mut made_of)?;
+            CredentialGuard::install(action, entities.keyring());
             let weight = resolved.action.weight();
             cache.insert(ticket, name, resolved.clone(), made_of, weight);
             Ok(resolved.action)

@@ -23,6 +23,7 @@ use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 pub use super::resolve::sharing::KeyConsent;
 use super::{
+    credentials::CredentialGuard,
     environment_hash,
     requirements::NodeRequirements,
     resolve::sharing::Sharing,
@@ -49,6 +50,7 @@ pub struct ResolvedAction {
     /// Whether any parameter is encrypted.
     pub(super) has_locked: bool,
     pub(super) sharing: Sharing,
+    pub(super) guard: CredentialGuard,
     /// The index of each key in `parameters`.
     pub(super) places: HashMap<String, usize>,
     /// Annotation `provide-api-key` is truthy or absent.
@@ -209,6 +211,7 @@ impl ResolvedAction {
             is_in_rollout: false,
             asset_sources: Vec::new(),
             sharing: Sharing::default(),
+            guard: CredentialGuard::default(),
             revision,
             inline_code,
             binding,

@@ -5,6 +5,7 @@
 
 mod feed_action;
 mod outside;
+mod overrides;
 #[cfg(test)]
 mod tests;
 
@@ -39,8 +40,8 @@ pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP request
 pub(crate) struct Facts {
     caller: Standing,
     feed_access: FeedAccess,
-    /// False for a key that cannot read variables either.
-    may_set_variables: bool,
+    /// False for a key that reads no parameter or variable, and so may not set all of them.
+    may_read_parameters: bool,
     /// The version that the work would run now, or the response if there is none.
     action: Result<Arc<ResolvedAction>, Response>,
     /// Those of the invoking namespace.
@@ -100,11 +101,12 @@ impl Facts {
             return Box::pin(Self::with_caller(context, job, Ok(action))).await;
         }
         let limits = context.entities.limits_in_effect(&job.work.namespace);
-        let may_set_variables = job.work.init_env.is_empty() || allows_variables(context.keys.feed_access(&job.work));
+        let may_read_parameters = job.work.init_env.is_empty() && !action.has_credentials()
+            || reads_parameters(context.keys.feed_access(&job.work));
         Self {
             caller: Standing::Active,
             feed_access: FeedAccess::Granted,
-            may_set_variables,
+            may_read_parameters,
             action: Ok(action),
             limits,
         }
@@ -117,18 +119,23 @@ impl Facts {
             Ok(caller) => (caller, action),
             Err(error) => (Standing::Active, Err(unreadable(&job.work, &error))),
         };
-        Self { caller, feed_access, may_set_variables: allows_variables(feed_access), action, limits }
+        Self { caller, feed_access, may_read_parameters: reads_parameters(feed_access), action, limits }
     }
 }
 
-/// A key needs the same role for variables as for feeds. Work without a key has a sender, which [`outside`] checks.
-fn allows_variables(access: FeedAccess) -> bool {
+/// A key needs the same role for parameters as for feeds. Work without a key has a sender, which [`outside`] checks.
+fn reads_parameters(access: FeedAccess) -> bool {
     access != FeedAccess::Denied
+}
+
+/// Whether the new `job`, whose arguments are merged, may start in a warm container without a decision.
+pub(crate) fn may_skip_decision(context: &Context, job: &Job, action: &ResolvedAction) -> bool {
+    overrides::check(job, action, false, || reads_parameters(context.keys.feed_access(&job.work))).is_ok()
 }
 
 /// Can be repeated with newer `facts`: each decision replaces the parameters that the last one merged into `job`.
 pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
-    let Facts { caller, feed_access, may_set_variables, action, limits } = facts;
+    let Facts { caller, feed_access, may_read_parameters, action, limits } = facts;
     let version = action.as_ref().ok().map(|action| action.action.version);
     let reject = |work: &AcceptedWork, version, response, visibility| {
         let record = record::fallback(work, version, response, clock::unix_ms());
@@ -184,10 +191,14 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
         return reject(&job.work, None, response, Visibility::Normal);
     }
     let checked = outside::check_variables(job)
-        .and_then(|()| if may_set_variables { Ok(()) } else { outside::check_invoker(job, &action) })
+        .and_then(|()| if may_read_parameters { Ok(()) } else { outside::check_invoker(job, &action) })
         .and_then(|()| feed_action::check(job, &action, feed_access));
     if let Err(text) = checked {
         return reject(&job.work, version, failure(ActivationStatus::ApplicationError, text), Visibility::Normal);
+    }
+    if let Err(refusal) = overrides::check(job, &action, expands, || may_read_parameters) {
+        let response = failure(ActivationStatus::ApplicationError, &refusal.to_string());
+        return reject(&job.work, version, response, Visibility::Normal);
     }
     if expands {
         return Verdict::Expand(action);

@@ -4,7 +4,7 @@ use std::{borrow::Cow, ops::ControlFlow};
 
 use protocol::{
     EntityName, RawJson,
-    entity::{Collection, Entity, Parameter, Parameters},
+    entity::{Collection, Entity, Parameters},
     json::{Members, ObjectWriter},
     level::FeatureLevel,
 };
@@ -67,7 +67,7 @@ impl Entities {
 
         connection.check(bound, &given, keyring).map_err(refusal)?;
         if let Some(&(credential, _)) =
-            credentials.iter().find(|(_, parameter)| is_hidden_from_binding(action, parameter))
+            credentials.iter().find(|(_, parameter)| action.is_hidden_from_binding(parameter))
         {
             let provided = self.provider_parameters(action).await?;
             let effective = Members::parse(&all).map_err(refusal)?;
@@ -120,14 +120,6 @@ impl Entities {
         }
         Ok(users)
     }
-}
-
-/// A binding's author cannot read the provider's encrypted parameters, and so may not redirect them either.
-fn is_hidden_from_binding(action: &ResolvedAction, credential: &Parameter) -> bool {
-    let provider = &action.action.path.namespace;
-    action.binding.as_ref().is_some_and(|binding| binding.path.namespace != *provider)
-        && credential.encryption.is_some()
-        && !action.sharing.binding_keys.contains(&*credential.key)
 }
 
 fn refusal(cause: impl ToString) -> EntityError {

@@ -1,9 +1,12 @@
-//! Keeps the variables and encrypted parameters of a shared action from the other namespaces that call it.
+//! Keeps the credentials, variables and encrypted parameters of a shared action from the other namespaces that call it.
 //!
 //! They are left out of documents, and masked in logs and exceptions. A variable such as `NODE_OPTIONS` or `DB_HOST`
 //! could still have them sent elsewhere, so a caller may set only the variables that the owner has left `null`.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
@@ -14,6 +17,7 @@ use whisp_containers::logs::{LogMask, SecretPatterns};
 
 use super::reference::Reference;
 use crate::{
+    credentials::is_credential,
     encryption::Keyring,
     reach::Reached,
     resolved::{ActionType, ResolvedAction},
@@ -29,7 +33,9 @@ pub(crate) struct Sharing {
     /// The keys of the parameters whose value is the binding's, and not the provider's.
     pub binding_keys: HashSet<String>,
     /// Those of them that add, change or remove a variable which the provider has not left open.
-    binding_variables: Vec<String>,
+    pub binding_variables: Vec<String>,
+    /// The provider's parameters that they replace, except for `null` ones.
+    pub replaced: HashMap<String, Parameter>,
     /// The last purge of the action's namespace, if other namespaces can use its name.
     pub purged_at: Option<Revision>,
     /// What the binding itself says of `provide-api-key`. A provider's annotation cannot speak for it.
@@ -62,7 +68,10 @@ impl Sharing {
                 sharing.binding_variables.push(entry.key.to_string());
             }
         }
-        sharing
+        let is_replaced = |entry: &&Parameter| !entry.value.is_null() && sharing.binding_keys.contains(&*entry.key);
+        let replaced = provider.parameters.0.iter().filter(is_replaced);
+        let replaced = replaced.map(|entry| (entry.key.to_string(), entry.clone())).collect();
+        Self { replaced, ..sharing }
     }
 
     /// An action's own parameters replace the binding's.
@@ -70,6 +79,7 @@ impl Sharing {
         let mut sharing = self.clone();
         for overriding in &action.parameters.0 {
             sharing.binding_keys.remove(&*overriding.key);
+            sharing.replaced.remove(&*overriding.key);
         }
         sharing.binding_variables.retain(|key| sharing.binding_keys.contains(key));
         sharing
@@ -80,6 +90,11 @@ impl Sharing {
 /// it decrypted. Such parameters are left out rather than masked, so that a binding or a copy that is written from what
 /// was read does not store the mask.
 pub(crate) fn is_private(parameter: &Parameter) -> bool {
+    joins_at_run(parameter) || is_credential(&parameter.key, parameter.value.as_str())
+}
+
+/// Whether `parameter` has a value that is not among the merged arguments.
+fn joins_at_run(parameter: &Parameter) -> bool {
     parameter.encryption.is_some() || parameter.init && !parameter.value.is_null()
 }
 
@@ -99,7 +114,9 @@ impl ResolvedAction {
         };
         let from_caller = from_payload.iter().map(|(name, _)| name).filter(|name| is_owners(name));
         let Some(name) = self.sharing.binding_variables.iter().chain(from_caller).next() else { return Ok(()) };
-        if self.withheld(caller).all(|entry| from_payload.iter().any(|(name, _)| *name == entry.key)) {
+        // The guard of the action has checked its other credentials.
+        let mut withheld = self.withheld(caller).filter(|entry| joins_at_run(entry));
+        if withheld.all(|entry| from_payload.iter().any(|(name, _)| *name == entry.key)) {
             return Ok(());
         }
         Err(format!(

@@ -30,6 +30,7 @@ use super::{
 use crate::{
     Entities, EntityError, Source,
     cache::ReadCache,
+    credentials::CredentialGuard,
     holds,
     resolve::{Location, locate, stored_action},
     resolved::ResolvedAction,
@@ -244,6 +245,7 @@ impl Entities {
             }
             let mut action = read_pinned(entities, &location, selector)?;
             entities.bind_secrets(&mut action, &mut location.made_of)?;
+            CredentialGuard::install(&mut action, entities.keyring());
             let action = Arc::new(action);
             let made_of = location.made_of.into_iter().map(|name| (name, None)).collect();
             cache.insert(ticket, key, Arc::clone(&action), made_of, action.weight());

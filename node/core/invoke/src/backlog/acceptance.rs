@@ -33,6 +33,7 @@ use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     flow::{self, retries::Unconfirmed},
     job::Job,
+    start,
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
@@ -199,6 +200,7 @@ impl Backlog {
                 && work.arguments.len() <= MAX_UNSTORED_ARGUMENTS
                 && job.task.is_none()
                 && job.ordering.is_none()
+                && start::may_skip_decision(&self.context, &job, action)
         };
         let held = action.as_deref().filter(may_start).and_then(|action| self.lease_warm(work, action));
         Candidate { started: held.is_some(), owned: self.claim(work), job, action, held }

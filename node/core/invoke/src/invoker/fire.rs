@@ -27,6 +27,7 @@ use crate::{
     context::DetachOnDrop,
     job::{Job, by_same_caller},
     lineage::Lineage,
+    start,
 };
 
 const LOG_TARGET: &str = "node::invoke::accepted::fire";
@@ -116,7 +117,7 @@ impl Invoker {
         let id = ActivationId::new(clock::unix_ms());
         let mut candidates = Vec::new();
         let draft = self.draft(id, &firing, |work, action| {
-            let candidate = self.rule_candidate(work, action, &input);
+            let candidate = self.rule_candidate(work, action, &input, &firing.parameters);
             let started = candidate.started;
             candidates.push(candidate);
             started
@@ -190,18 +191,29 @@ impl Invoker {
     }
 
     /// Only a candidate that starts at once gets its arguments now. The others read the shared input when they start.
-    fn rule_candidate(&self, work: AcceptedWork, action: &Arc<ResolvedAction>, input: &RawJson) -> Candidate {
+    fn rule_candidate(
+        &self,
+        work: AcceptedWork,
+        action: &Arc<ResolvedAction>,
+        input: &RawJson,
+        parameters: &RawJson,
+    ) -> Candidate {
         let mut candidate = self.0.backlog.candidate(Job::new(work, None), Some(Arc::clone(action)));
         if candidate.started {
-            match action.arguments(input.as_str()) {
+            let job = &mut candidate.job;
+            let may_start = match action.arguments(input.as_str()) {
                 Ok(arguments) if arguments.init_env.is_empty() => {
-                    candidate.job.work.arguments = arguments.run.as_str().to_owned();
+                    job.work.arguments = arguments.run.as_str().to_owned();
+                    job.trigger_parameters = Some(parameters.clone());
+                    start::may_skip_decision(&self.0.context, job, action)
                 }
-                // The dispatcher records the error, or learns from the stored input who has set the variables.
-                _ => {
-                    release(candidate.held.take());
-                    candidate.started = false;
-                }
+                _ => false,
+            };
+            // The dispatcher records the error, or learns from the stored input who has set the variables.
+            if !may_start {
+                job.work.arguments = String::new();
+                release(candidate.held.take());
+                candidate.started = false;
             }
         }
         candidate

@@ -4,10 +4,16 @@
 use std::collections::HashSet;
 
 use protocol::{ErrorCode, RawJson, json::Members, map::Map};
-use whisp_entities::{Entities, EntityError, resolve::invoked_name};
+use whisp_entities::{
+    Entities, EntityError,
+    arguments::overlay,
+    credentials::MergedCall,
+    resolve::invoked_name,
+    resolved::{ActionType, ResolvedAction},
+};
 
 use super::request::RerunRequest;
-use crate::flow::connecting_first_steps;
+use crate::flow::{connecting_first_steps, known_steps};
 
 const NEEDS_DEPLOYER: &str = "A rerun that gives the map's stored parameters to another action needs the role 'deployer'. \
     Use a deployer's key, or send all parameters again.";
@@ -35,8 +41,23 @@ impl ParameterReuse<'_> {
                 let redirect = step.check_fire(stored, changed);
                 redirect.map_err(|redirect| EntityError::refused(ErrorCode::Forbidden, redirect.to_string()))?;
             }
+            for step in known_steps(entities, &map.namespace, &recipient).await {
+                if step.is_first && step.action.action_type != ActionType::Sequence {
+                    self.check_overrides(&step.action, changed)?;
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Checks that the `changed` parameters redirect no credential that `action` gets with them.
+    fn check_overrides(&self, action: &ResolvedAction, changed: &RawJson) -> Result<(), EntityError> {
+        let input = overlay(self.stored, changed).map_err(|error| EntityError::bad_request(error.to_string()))?;
+        let merged = action.step_arguments(&input).map_err(|error| EntityError::bad_request(error.to_string()))?;
+        let (namespace, arguments) = (&self.map.namespace, merged.run.as_str());
+        let call = MergedCall { action, namespace, arguments, variables: &merged.init_env };
+        let checked = call.check_restricted(Some(self.stored));
+        checked.map_err(|refusal| EntityError::refused(ErrorCode::Forbidden, refusal.to_string()))
     }
 }
 

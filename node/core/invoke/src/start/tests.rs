@@ -8,7 +8,13 @@ use crate::job::{
 
 fn facts(caller: Standing, action: &Arc<ResolvedAction>) -> Facts {
     let limits = Arc::new(EffectiveLimits::of(&SystemLimits::default(), None));
-    Facts { caller, feed_access: FeedAccess::Granted, may_set_variables: true, action: Ok(Arc::clone(action)), limits }
+    Facts {
+        caller,
+        feed_access: FeedAccess::Granted,
+        may_read_parameters: true,
+        action: Ok(Arc::clone(action)),
+        limits,
+    }
 }
 
 fn job(origin: Option<Origin>) -> Job {
