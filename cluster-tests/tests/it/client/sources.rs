@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::symlink};
 
-use cluster_tests::node::Options;
+use cluster_tests::{apps::Visitor, node::Options};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use serde_json::json;
 
@@ -88,4 +88,28 @@ fn a_key_leaves_the_machine_only_by_its_name() {
     user.write(".whispignore", "!shared/sign.pem");
     user.ok(&words("deploy --no-check"));
     assert_eq!(stored("all"), "deploy.pem index.js shared/sign.pem");
+}
+
+#[test]
+fn a_site_publishes_a_password_or_a_server_only_by_its_name() {
+    let (node, user) = start_with(Options { config: "containers.prewarm = []".to_owned(), ..Options::default() });
+    let status = |path: &str| Visitor::new(node.address(), "shop").get(path).status().as_u16();
+    user.write("shop/index.html", "home");
+    user.write("shop/en.json", r#"{"password": "Password"}"#);
+    user.write("shop/params.json", r#"{"password": "hunter2"}"#);
+    user.write("shop/index.php", "<?php order();");
+    let detected = user.run(&words("app deploy shop shop"));
+    assert!(detected.code != 0 && detected.stderr.contains("`index.php` is a sign of a server"), "{detected:?}");
+
+    let given = user.run(&words("app deploy shop shop --static ."));
+    assert!(given.stderr.contains("lacks params.json;") && given.stderr.contains("lacks index.php;"), "{given:?}");
+    assert_eq!(["/en.json", "/params.json", "/index.php"].map(status), [200, 404, 404]);
+
+    let copy = ["--build", "mkdir out && cp index.* out", "--static", "out"];
+    let built = user.run(&[&words("app deploy built shop")[..], &copy].concat());
+    assert!(built.code != 0 && built.stderr.contains("could download `out/index.php`"), "{built:?}");
+
+    user.write("shop/.whispignore", "!params.json\n!index.php");
+    user.ok(&words("app deploy shop shop --static ."));
+    assert_eq!(["/params.json", "/index.php"].map(status), [200, 200]);
 }

@@ -3,11 +3,16 @@
 //! A file is given by its path in the project, and by a [`Head`] that is called only if the name does not decide.
 
 mod content;
+mod names;
 mod server_files;
+mod settings;
 
 use glob::Pattern;
 
-pub use self::content::{is_page, is_program_with_credentials};
+pub use self::{
+    content::{is_code, is_page, is_program_with_credentials},
+    server_files::{is_backend_code, is_server_source},
+};
 use crate::{paths::file_name, text};
 
 /// The file at the top of a folder that lists, in `.gitignore` syntax, what to leave out and what to send on purpose.
@@ -53,8 +58,19 @@ const SOURCE_EXTENSIONS: [&str; 11] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "
 const DATA_EXTENSIONS: [&str; 11] =
     ["", "cfg", "conf", "csv", "ini", "json", "properties", "toml", "txt", "yaml", "yml"];
 /// Files in such directories are named after the page or the topic that they describe.
-const TEXT_DIRECTORIES: [&str; 9] =
-    ["_next", "_sources", "i18n", "lang", "locale", "locales", "messages", "schemas", "translations"];
+const TEXT_DIRECTORIES: [&str; 11] = [
+    "_locales",
+    "_next",
+    "_sources",
+    "i18n",
+    "l10n",
+    "lang",
+    "locale",
+    "locales",
+    "messages",
+    "schemas",
+    "translations",
+];
 /// How much of a file is searched for a key.
 const HEAD_BYTES: u64 = 64 << 10;
 /// A key may follow a bundle of certificates.
@@ -65,27 +81,35 @@ pub type Head<'a> = &'a dyn Fn(u64) -> Option<Vec<u8>>;
 
 /// Whether the file or directory `name` holds keys or credentials. Certificates and public keys are not secret.
 pub fn is_secret(name: &str, head: Head<'_>) -> bool {
-    let is_named = |name: &str| has_secret_name(name) || is_private_key(name, head) || has_credentials(name, head);
+    let is_named =
+        |name: &str| has_secret_name(name) || is_private_key(name, head) || names::has_credentials(name, head);
     is_named(name) || original(name).is_some_and(is_named) || content::is_credential(name, head)
 }
 
-/// Whether a site must not publish `name`: a secret, a dump, or a server's file that may show its passwords.
+/// Whether a site must not publish `name`: a secret, a dump, data with a credential, or a server's source. The name is
+/// relative to the site's directory.
 pub fn is_private(name: &str, head: Head<'_>) -> bool {
     is_secret(name, head) || is_dump(name, head) || server_files::is_server_file(name, head)
 }
 
 /// The name of the file of which `name` is an editor's or an administrator's copy.
 fn original(name: &str) -> Option<&str> {
-    let suffix = pattern!(r"(?i)(?:[._-](?:bak|backup|copy|old|orig|save|sw[op]|tmp)(?:[._-]?\d+)?|~|#)+$");
+    let suffix = pattern!(r"(?i-u)(?:[._-](?:bak|backup|copy|old|orig|save|sw[op]|tmp)(?:[._-]?[0-9]+)?|~|#)+$");
     suffix.find(name).map(|suffix| &name[..suffix.start()])
 }
 
 /// The part of [`is_secret`] that needs no content.
 pub fn has_secret_name(name: &str) -> bool {
     let name = name.to_lowercase();
-    let is_listed = CREDENTIALS.iter().any(|listed| std::path::Path::new(&name).ends_with(listed));
-    let is_state = pattern!(r"\.tf(?:state|vars)(?:\.|$)|\.(?:kubeconfig|wskprops)$|^\.\w+_history$");
-    let has_dot_part = name.split('/').any(|segment| is_hidden(segment) && !BUILD_OUTPUTS.contains(&segment));
+    // Most directories end here.
+    if !name.contains('.') {
+        return CREDENTIALS.contains(&file_name(&name));
+    }
+    let path = format!("/{name}");
+    let is_listed = CREDENTIALS.iter().any(|it| name.ends_with(it) && path[..path.len() - it.len()].ends_with('/'));
+    let is_state = pattern!(r"\.tf(?:state|vars)(?:\.|$)|\.(?:kubeconfig|wskprops)$|^\.[a-z0-9_]+_history$");
+    let has_dot_part = name.split('/').any(|segment| is_hidden(segment) && !BUILD_OUTPUTS.contains(&segment))
+        && !pattern!(r"(?:^|/)\.(?:changeset/[^/]*\.md|github/workflows/[^/]*\.ya?ml)$").is_match(&name);
     let is_marked = has_dot_part && has_secret_word(&name) || is_state.is_match(file_name(&name));
     is_listed || has_variables(&name) || is_marked && !is_example(&name)
 }
@@ -173,30 +197,6 @@ fn is_data(name: &str) -> bool {
         && !name.split('/').any(|segment| TEXT_DIRECTORIES.contains(&segment))
 }
 
-/// A file such as `secrets.json`, unless it is a template that takes its values from elsewhere, or a deployment file.
-fn has_credentials(name: &str, head: Head<'_>) -> bool {
-    let base = file_name(name).to_lowercase();
-    let text = || head(HEAD_BYTES).map(|bytes| decoded(&bytes));
-    if matches!(base.as_str(), "deployment.yaml" | "deployment.yml") {
-        let with_values = pattern!(r"(?ms)^(?:project|application|packages):.*^\s+(?:inputs|env|credential):");
-        return text().is_some_and(|text| with_values.is_match(&text));
-    }
-    if base == "auth.json" {
-        let of_composer =
-            pattern!(r#""(?:bearer|http-basic|(?:bitbucket|github|gitlab)-oauth|gitlab-token)"\s*:\s*\{"#);
-        return text().is_some_and(|text| of_composer.is_match(&text));
-    }
-    let named =
-        pattern!(r"(?:^|[._-])(?:secrets|credentials|accesskeys)(?:\.|$)|^(?:secret\.|client_secret|rootkey\.)");
-    // A password can have the characters that begin a placeholder.
-    let template = pattern!(r"\A#!|<%.*%>|\$\{[\w.]+(?:[:(-][^}\n]*)?\}|\{\{.*\}\}");
-    // A static export of Next.js has such a file beside each page.
-    let page_data = pattern!(r#"\A[0-9a-f]+:(?:I\[|HL\[|"\$S)"#);
-    is_data(name)
-        && named.is_match(&base)
-        && text().is_some_and(|text| !template.is_match(&text) && !page_data.is_match(&text))
-}
-
 fn is_private_key(name: &str, head: Head<'_>) -> bool {
     let base = file_name(name).to_lowercase();
     let text = |limit| head(limit).map(|bytes| decoded(&bytes));
@@ -211,7 +211,6 @@ fn is_private_key(name: &str, head: Head<'_>) -> bool {
             true => has_key_block(&text),
             false => is_named_key && !text.starts_with("PK\x03\x04"),
         }),
-        "json" => text(HEAD_BYTES).is_some_and(|text| pattern!(r#""private_key"\s*:\s*"-----BEGIN"#).is_match(&text)),
         "" | "asc" | "crt" | "p8" | "priv" | "rsa" | "txt" | "bak" | "old" => {
             text(HEAD_BYTES).is_some_and(|text| text.trim_start().starts_with("-----BEGIN") && has_key_block(&text))
         }
@@ -272,6 +271,8 @@ mod tests {
             ("locales/en/credentials.json", "{}", false),
             ("secret-santa.json", "{}", false),
             ("credentials.py", "", false),
+            (".github/workflows/rotate-secrets.yml", "on: push", false),
+            (".changeset/fix-token.md", "", false),
         ] {
             assert_eq!(is_secret(name, &|_| Some(text.into())), expected, "{name}");
         }
@@ -345,8 +346,8 @@ mod tests {
             ("index.php~", "", true),
             ("#app.py#", "", true),
             ("a/web.config.old.2", "", true),
-            ("wp-config.php", "define( 'DB_PASSWORD', 'word' );", true),
-            ("settings.py", "DATABASES = {'PASSWORD': 'word'}", true),
+            ("wp-config.inc", "define( 'DB_PASSWORD', 'word' );", true),
+            ("shop/settings.py", "DATABASES = {'PASSWORD': 'word'}", true),
             ("docker-compose.yml", "environment:\n  POSTGRES_PASSWORD: word", true),
             ("compose.prod.yaml", "environment:\n  - MYSQL_ROOT_PASSWORD=word", true),
             ("config/database.yml", "production:\n  password: \"word\"", true),
@@ -355,9 +356,10 @@ mod tests {
             ("docker-compose.yml", "POSTGRES_PASSWORD: ${WORD}", false),
             ("config/database.yml", "password: <%= ENV['WORD'] %>\n# password: word\npassword:\nhost: db", false),
             ("config.json", r#"{"fields": ["password", "name"], "showPassword": true, "password": "Password"}"#, false),
-            ("settings.py", "PASSWORD = os.environ['WORD']", false),
+            ("shop/settings.py", "PASSWORD = os.environ['WORD']", false),
             ("locales/de/settings.json", r#"{"password": "Passwort"}"#, false),
             ("openapi.yaml", "password: word", false),
+            ("netlify.toml", "[build.environment]\nAPI_KEY = 'word'", false),
             ("level1.save", "", false),
             ("press-kit.zip", "", false),
             ("backup-tool-1.2.zip", "", false),

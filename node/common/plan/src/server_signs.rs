@@ -10,8 +10,10 @@ use crate::{
 /// A `Gemfile` or `Cargo.toml` is not among them, because Jekyll and Trunk build sites with those.
 const PROJECT_FILES: [&str; 6] =
     ["composer.json", "config.ru", "pom.xml", "build.gradle", "build.gradle.kts", "mix.exs"];
-const SCRIPT_EXTENSIONS: [&str; 8] = ["js", "mjs", "cjs", "ts", "mts", "cts", "tsx", "jsx"];
+pub(crate) const SCRIPT_EXTENSIONS: [&str; 8] = ["js", "mjs", "cjs", "ts", "mts", "cts", "tsx", "jsx"];
 const SOURCE_EXTENSIONS: [&str; 9] = ["js", "mjs", "cjs", "ts", "mts", "py", "rb", "go", "rs"];
+/// Libraries for the browser mention servers in minified bundles, so longer lines do not count.
+const MAX_HANDWRITTEN_LINE: usize = 500;
 
 /// Fails if `tree`, whose directory `dir` was detected as a site, has signs of a server. `uploaded` is relative to
 /// the tree.
@@ -32,7 +34,7 @@ pub fn check_detected_site(tree: &FileTree, dir: &str, uploaded: &[String]) -> R
     let advice = other_languages::advice(tree).map(|advice| format!(" ({advice})")).unwrap_or_default();
     refuse!(
         "`{file}` is a sign of a server, so the folder is not deployed as a static site; name the server with --command \
-         or --image, or make everything in `{dir}` public with --static {dir}{advice}"
+         or --image, or publish `{dir}` without the server with --static {dir}{advice}"
     )
 }
 
@@ -55,19 +57,56 @@ fn belongs_to_server(tree: &FileTree, name: &str) -> bool {
     if has_extension(name, &SCRIPT_EXTENSIONS) {
         return tree.read(name).is_some_and(|text| text.lines().any(is_server_script));
     }
-    let framework = pattern!(
-        r#"(?m)^(?:from|import|use|require|.*extern crate) ["']?(?:flask|fastapi|django|sinatra|axum|actix_web|rocket|warp|poem|salvo)\b|\.ListenAndServe\("#
-    );
-    PROJECT_FILES.contains(&name) || has_extension(name, &SOURCE_EXTENSIONS) && has(framework)
+    PROJECT_FILES.contains(&name) || has_extension(name, &SOURCE_EXTENSIONS) && has(web_framework())
 }
 
-/// Libraries for the browser mention servers in comments and in minified bundles, so those lines do not count.
+fn web_framework() -> &'static regex::Regex {
+    pattern!(
+        r#"(?m)^(?:from|import|use|require|.*extern crate) ["']?(?:flask|fastapi|django|sinatra|axum|actix_web|rocket|warp|poem|salvo)\b|\.ListenAndServe\("#
+    )
+}
+
+/// Whether [`is_server_code`] knows the language of the file `name`.
+pub(crate) fn may_be_server_code(name: &str) -> bool {
+    has_extension(name, &SCRIPT_EXTENSIONS) || has_extension(name, &SOURCE_EXTENSIONS)
+}
+
+/// Whether the file `name` is a part of a server or a function. This is wider than the signs that stop a detected site,
+/// because the tools beside a site use a database too.
+pub(crate) fn is_server_code(name: &str, text: &str) -> bool {
+    if !has_extension(name, &SCRIPT_EXTENSIONS) {
+        let library = pattern!(
+            r#"(?m)^(?:from|import|require) ["']?(?:aiohttp|bottle|http\.server|psycopg2?|pymongo|pymysql|socketserver|sqlalchemy|starlette|tornado|webrick|wsgiref)\b"#
+        );
+        return web_framework().is_match(text) || library.is_match(text);
+    }
+    let (long, lines): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.len() > MAX_HANDWRITTEN_LINE);
+    // A minified bundle may quote a sample on lines of its own.
+    if long.iter().map(|line| line.len()).sum::<usize>() > text.len() / 2 {
+        return false;
+    }
+    let backend = pattern!(
+        r#"(?x)^(?:
+          (?:const|let|var|import)\s.*(?:require\(|from\s)\s*
+            ["'](?:@prisma/client|better-sqlite3|elysia|firebase-admin|h3|ioredis|mongodb|mongoose|mysql2?|nodemailer|pg|polka
+                  |redis|restify|sqlite3)["'/]
+        | (?:module\.)?exports\.(?:main|handler)\s*= )"#
+    );
+    let is_fetch_handler = |pair: &[&str]| {
+        let method = || pattern!(r"^\s*(?:export default \{\s*)?(?:async )?fetch\(\s*_?req");
+        pair[0].starts_with("export default {") && pair.iter().any(|line| method().is_match(line))
+    };
+    lines.iter().any(|line| is_server_script(line) || backend.is_match(line))
+        || lines.chunks(1).chain(lines.windows(2)).any(is_fetch_handler)
+}
+
+/// Libraries for the browser mention servers in comments, so those lines do not count.
 fn is_server_script(line: &str) -> bool {
-    const MAX_HANDWRITTEN_LINE: usize = 500;
     let server = pattern!(
         r#"(?x)
         (?:require\(|from\s)\s*["'](?:express|fastify|koa|hono|@hapi/hapi|@nestjs/core|firebase-functions)["'/]
         | \bhttps?(?:["']\))?\.createServer\( | \bcreateServer\b.*["'](?:node:)?https?["'] | \b(?:Bun|Deno)\.serve\(
+        | ^(?:app|server)\.listen\(\s*(?:[0-9]{2}|port\b|PORT\b|process\.env)
         # Functions of Netlify, Cloudflare Pages and Vercel.
         | ^exports\.handler\s*= | ^export\s[a-z\ ]*\bonRequest | ^(?:export\sdefault|module\.exports)[^(]*\(req\b.*\bres\b"#
     );

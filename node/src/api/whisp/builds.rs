@@ -277,8 +277,8 @@ fn check_site(built: &FinishedBuild, is_static_only: bool) -> Result<Vec<String>
 fn refuse_server_files(files: &[ListedFile<'_>], dir: &str) -> Result<(), ApiError> {
     let Some(file) = files.iter().find(|file| is_server_file(&file.path)) else { return Ok(()) };
     Err(ApiError::bad_request(format!(
-        "The build wrote `{dir}/{}`, which is a sign of a server. Name the server with --command, or make everything in \
-         `{dir}` public with --static {dir}. A manifest has the keys `command` and `static`.",
+        "The build wrote `{dir}/{}`, which is a sign of a server. Name the server with --command, or a directory \
+         without it with --static. A manifest has the keys `command` and `static`.",
         file.path.escape_debug()
     )))
 }

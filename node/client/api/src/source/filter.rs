@@ -1,7 +1,9 @@
 //! The one filter of every upload. It applies [`IGNORE_FILE`], and keeps keys and credentials on this machine.
 
 use std::{
+    cell::{LazyCell, RefCell},
     fs,
+    io::Read,
     path::{Path, PathBuf},
 };
 
@@ -20,6 +22,8 @@ use crate::{Error, platform, text};
 
 /// Left out without a word, unless the ignore file takes them back with `!`.
 const CLUTTER: [&str; 7] = [IGNORE_FILE, ".git", ".hg", ".svn", ".DS_Store", "Thumbs.db", "__pycache__"];
+/// A buffer of this size takes most source files in one read.
+const USUAL_FILE_BYTES: usize = 32 << 10;
 const MAX_IGNORE_BYTES: u64 = 1 << 20;
 /// Of the list of an installed Python package's files.
 const MAX_RECORD_BYTES: u64 = 32 << 20;
@@ -74,11 +78,12 @@ impl Filter {
         Ok(Self { root: root.to_owned(), lines, confirmations })
     }
 
-    /// Judges the entry `name`, which is at `path`. Its directory has passed.
+    /// Judges the entry `name`, which is at `path`. Its directory has passed, and is given by its real path.
     pub fn judge(&self, name: &str, path: &Path) -> Verdict {
+        let real = || if path.is_symlink() { real_path(path) } else { path.to_owned() };
         match self.listing(name, path.is_dir()) {
             listed @ (Verdict::Clutter | Verdict::Excluded | Verdict::IncludedByName) => listed,
-            listed if !is_secret(&self.root, name, path) => listed,
+            listed if !is_secret_at(&self.root, name, path, &real()) => listed,
             _ if self.confirms(name, path) => Verdict::IncludedByName,
             // `!.aws/config` sends that file, and nothing else of its directory.
             _ if self.confirms_below(name) => Verdict::IncludedWithAll,
@@ -156,9 +161,14 @@ pub(super) fn is_secret_alone(top: &Path, path: &Path) -> bool {
     is_secret(top, &name, path) || secret_files::is_named_like_secret(&name) && is_in_ignored_directory()
 }
 
-/// The first bytes of a regular file, for the tests of [`secret_files`].
-pub fn head(path: &Path, limit: u64) -> Option<Vec<u8>> {
-    path.is_file().then(|| text::read_prefix(path, limit).ok())?
+/// Gives the first bytes of a regular file to the tests of [`secret_files`]. It reads each of them once.
+pub fn head(path: &Path) -> impl Fn(u64) -> Option<Vec<u8>> {
+    let (file, bytes) = (LazyCell::new(move || open(path)), RefCell::new(Vec::with_capacity(USUAL_FILE_BYTES)));
+    move |limit| {
+        let mut bytes = bytes.borrow_mut();
+        file.as_ref()?.take(limit.saturating_sub(bytes.len() as u64)).read_to_end(&mut bytes).ok()?;
+        Some(bytes[..bytes.len().min(usize::try_from(limit).ok()?)].to_vec())
+    }
 }
 
 /// Opens a regular file, for the tests of [`packed`].
@@ -166,13 +176,21 @@ pub fn open(path: &Path) -> Option<fs::File> {
     path.is_file().then(|| fs::File::open(path).ok())?
 }
 
+fn is_secret(root: &Path, name: &str, path: &Path) -> bool {
+    is_secret_at(root, name, path, &real_path(path))
+}
+
+fn real_path(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
 /// A link may have a harmless name, so the entry is also judged by its real path. An installed package is public, and
 /// may need its own keys, but a local `.env` can lie anywhere.
-fn is_secret(root: &Path, name: &str, path: &Path) -> bool {
-    let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let real_name = beyond(root, &real);
+fn is_secret_at(root: &Path, name: &str, path: &Path, real: &Path) -> bool {
+    let real_name = beyond(root, real);
+    let head = head(path);
     let looks_secret = |name: &str| {
-        secret_files::is_secret(name, &|limit| head(path, limit))
+        secret_files::is_secret(name, &head)
             || directories(name).any(secret_files::has_secret_name)
             || packed::holds_secret(name, || open(path))
             || secret_files::is_named_like_secret(name) && path.is_file() && is_ignored_by_git(path)

@@ -163,7 +163,8 @@ impl AppSource {
             bundle.warnings.extend(problem);
         }
         if let Some(site) = bundle.plan.static_files().filter(|_| bundle.is_detected_site()) {
-            whisp_plan::check_detected_site(&folder, &site.dir, &bundle.files)?;
+            let files = [bundle.files.as_slice(), upload.server_source.as_slice()].concat();
+            whisp_plan::check_detected_site(&folder, &site.dir, &files)?;
         }
         Ok(bundle)
     }

@@ -23,7 +23,10 @@ use whisp_client::{
 use whisp_plan::{FileTree, paths::join, secret_files::is_hidden};
 
 pub(super) use self::site::check_archive;
-use self::{site::Site, walk::Walk};
+use self::{
+    site::{Site, Unpublished},
+    walk::Walk,
+};
 use crate::manifest::FileUse;
 
 /// As many as an archive can have.
@@ -58,6 +61,8 @@ pub(super) struct Upload {
     pub warnings: Vec<String>,
     /// What Git's ignore files leave out.
     pub ignored: Vec<String>,
+    /// What a site leaves out because a server runs it.
+    pub server_source: Vec<String>,
 }
 
 pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, String> {
@@ -68,14 +73,17 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
     added.map_err(|error| error.to_string())?;
 
     let Walk { entries, files, confirmed, secrets, ignored, untracked, unusable, .. } = walk;
-    let mut upload = Upload { root, archive, entries, files, warnings: Vec::new(), ignored };
+    let mut upload = Upload { root, archive, entries, files, ignored, ..Upload::default() };
     let site = Site::new(&upload, scope, &confirmed);
-    let (sensitive, withheld) = site.map(|site| site.withheld(&secrets)).unwrap_or_default();
-    upload.remove(|name| sensitive.contains(name) || withheld.contains(name));
-    for name in sensitive {
-        let file = Withheld { folder: upload.root.clone(), name: name.clone(), reason: Reason::NotForVisitors };
-        upload.archive.withhold(&name, file);
+    let Unpublished { sensitive, server, deployment } =
+        site.map(|site| site.unpublished(&secrets)).transpose()?.unwrap_or_default();
+    upload.remove(|name| sensitive.contains(name) || server.contains(name) || deployment.contains(name));
+    for (names, reason) in [(&sensitive, Reason::NotForVisitors), (&server, Reason::ServerSource)] {
+        for name in names {
+            upload.archive.withhold(name, Withheld { folder: upload.root.clone(), name: name.clone(), reason });
+        }
     }
+    upload.server_source = server.into_iter().collect();
     upload.warnings = upload.archive.screen(scope.values).map_err(|error| error.to_string())?;
     if scope.served.is_some() {
         upload.add_confirmations()?;
@@ -89,7 +97,7 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
     );
     let include = format!("write `!NAME` in {IGNORE_FILE}");
     upload.warn(
-        withheld.into_iter().collect(),
+        deployment.into_iter().collect(),
         "deployment settings and the source of functions and other apps are not published, so the site lacks",
         &format!("list them in {IGNORE_FILE} to confirm it, or write `!NAME` there to upload one"),
     );

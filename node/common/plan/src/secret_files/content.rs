@@ -1,7 +1,10 @@
 //! Recognizes credentials by a file's content, whatever the file is called.
+//!
+//! Every upload passes here. A pattern that searches a whole file therefore begins with one literal, which `regex` finds
+//! with `memmem`. Alternatives at its start would have an automaton read every byte.
 
 use super::{Head, decoded, extension, is_example};
-use crate::paths::file_name;
+use crate::{paths::file_name, server_signs::SCRIPT_EXTENSIONS};
 
 /// Enough to tell text from other data, of which no more is read.
 const PROBE_BYTES: u64 = 512;
@@ -14,8 +17,9 @@ const PROSE_EXTENSIONS: [&str; 3] = ["md", "mdx", "rst"];
 const PROGRAM_EXTENSIONS: [&str; 17] =
     ["c", "cpp", "cs", "cts", "ex", "exs", "go", "h", "java", "kt", "php", "pl", "py", "rb", "rs", "ru", "swift"];
 const BUILD_FILES: [&str; 5] = ["Dockerfile", "Makefile", "Procfile", "package.json", "pyproject.toml"];
+const USER_SECRET_BYTES: usize = 64;
 /// OpenWhisk publishes this key for development.
-const GUEST_SECRET: &str = ":123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
+const GUEST_SECRET: &[u8] = b"123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
 
 /// Whether a file other than source code holds credentials.
 pub(super) fn is_credential(name: &str, head: Head<'_>) -> bool {
@@ -29,7 +33,11 @@ pub(super) fn is_credential(name: &str, head: Head<'_>) -> bool {
     }
     let is_executable = extension.is_empty() && start.starts_with(b"#!");
     let Some(text) = text_after(&start, head).filter(|_| !is_executable) else { return false };
-    if PROSE_EXTENSIONS.contains(&extension.as_str()) { has_whisp_key(&text) } else { has_credentials(name, &text) }
+    if PROSE_EXTENSIONS.contains(&extension.as_str()) {
+        return has_whisp_key(&text);
+    }
+    let service_account = pattern!(r#""private_key"\s*:\s*"-----BEGIN"#);
+    has_credentials(name, &text) || extension == "json" && service_account.is_match(&text)
 }
 
 /// Whether source code holds credentials. A server cannot do without such a file, but visitors must not get it.
@@ -40,6 +48,12 @@ pub fn is_program_with_credentials(name: &str, head: Head<'_>) -> bool {
 /// Whether `name` is a page, or what a page is made of.
 pub fn is_page(name: &str) -> bool {
     PAGE_EXTENSIONS.iter().chain(&PROSE_EXTENSIONS).any(|it| *it == extension(name))
+}
+
+/// Whether `name` is a program's source or a script.
+pub fn is_code(name: &str) -> bool {
+    let extension = extension(name);
+    PROGRAM_EXTENSIONS.contains(&extension.as_str()) || SCRIPT_EXTENSIONS.contains(&extension.as_str())
 }
 
 pub(super) fn is_program(name: &str) -> bool {
@@ -74,27 +88,56 @@ fn has_credentials(name: &str, text: &str) -> bool {
 
 /// A user's or a role's key, an admin token, the key of backups, or a node's data key.
 fn has_whisp_key(text: &str) -> bool {
-    let user_key = pattern!(r"-[0-9a-fA-F]{12}:[A-Za-z0-9]{64}");
-    let other_key = pattern!(
-        r"(?x) whisp-admin\.[!-~&&[^/]]+\.[A-Za-z0-9_-]{32}
-             | AGE-SECRET-KEY-(?:PQ-)?1[0-9A-Z]{58}
-             | whisp-data-key-1\ [0-9a-f]{64}"
-    );
-    other_key.is_match(text) || user_key.find_iter(text).any(|key| !key.as_str().ends_with(GUEST_SECRET))
+    let keys = [
+        pattern!(r"whisp-(?:admin\.[!-~&&[^/]]+\.[A-Za-z0-9_-]{32}|data-key-1 [0-9a-f]{64})"),
+        pattern!(r"AGE-SECRET-KEY-(?:PQ-)?1[0-9A-Z]{58}"),
+    ];
+    keys.iter().any(|key| key.is_match(text)) || has_user_key(text.as_bytes())
+}
+
+/// Such a key has no literal to search for, but its secret is a long word. Most bytes can be skipped, because no word
+/// reaches across one that is not a letter or a digit.
+fn has_user_key(text: &[u8]) -> bool {
+    let mut start = 0;
+    while let Some(word) = text.get(start..start + USER_SECRET_BYTES) {
+        let mut length = word.len();
+        while length > 0 && word[length - 1].is_ascii_alphanumeric() {
+            length -= 1;
+        }
+        if length == 0 && word != GUEST_SECRET && ends_with_key_id(&text[..start]) {
+            return true;
+        }
+        start += if length == 0 { word.len() } else { length };
+    }
+    false
+}
+
+/// Whether `text` ends with the last group of a UUID and a colon.
+fn ends_with_key_id(text: &[u8]) -> bool {
+    matches!(text.last_chunk::<14>(), Some([b'-', digits @ .., b':']) if digits.iter().all(u8::is_ascii_hexdigit))
 }
 
 /// Whether `text` is a node's configuration with a secret, or a command with the cluster token.
 fn has_node_secret(text: &str) -> bool {
-    let setting = pattern!(
-        r#"(?mx) (?: ^\[cluster\] .*\n (?:(?:[^\[\n].*)?\n)* [\ \t]* token
-                   | ^cluster\.token | ^cluster\ *=\ *\{.*token
-                   | ^eab_hmac_key | ^secret_access_key ) \ *=\ *["'][^"'$<{]
-               | ^\[\[?sso (?s:.*) client_secret\ *=\ *["'][^"'$<{]
-               | ^\[parameter_storage (?s:.*) aes-(?:128|256)[^=\n]*=\ *["'][A-Za-z0-9+/]{22}
-               | whisp\ .*--token[\ =]["']?[A-Za-z0-9_-]{16}"#
-    );
-    ["cluster", "_key", "[sso", "[parameter_storage", "--token"].iter().any(|word| text.contains(word))
-        && setting.is_match(text)
+    let setting = || {
+        pattern!(
+            r#"(?mx) (?: ^\[cluster\] .*\n (?:(?:[^\[\n].*)?\n)* [\ \t]* token
+                       | ^cluster\.token | ^cluster\ *=\ *\{.*token
+                       | ^eab_hmac_key | ^secret_access_key ) \ *=\ *["'][^"'$<{]
+                   | ^\[\[?sso (?s:.*) client_secret\ *=\ *["'][^"'$<{]
+                   | ^\[parameter_storage (?s:.*) aes-(?:128|256)[^=\n]*=\ *["'][A-Za-z0-9+/]{22}
+                   | whisp\ .*--token[\ =]["']?[A-Za-z0-9_-]{16}"#
+        )
+    };
+    let signs = [
+        pattern!(r#"token *= *["']"#),
+        pattern!(r"eab_hmac_key"),
+        pattern!(r"secret_access_key"),
+        pattern!(r"client_secret"),
+        pattern!(r"\[parameter_storage"),
+        pattern!(r"--token"),
+    ];
+    signs.iter().any(|sign| sign.is_match(text)) && setting().is_match(text)
 }
 
 /// Whether `text` is like a `.env` or `.wskprops` with a credential.
@@ -123,7 +166,7 @@ fn is_secret_variable(name: &str) -> bool {
 }
 
 /// Whether `value` is neither empty, a switch, nor a reference to a value that is kept elsewhere.
-pub(super) fn is_literal(value: &str) -> bool {
+fn is_literal(value: &str) -> bool {
     let value = value.trim_matches(['"', '\'']).to_lowercase();
     !value.starts_with(['$', '<', '{', '%', '='])
         && !["", "true", "false", "null", "none", "string", "~"].contains(&value.as_str())

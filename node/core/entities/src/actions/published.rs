@@ -76,8 +76,8 @@ pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> R
         return Ok(());
     };
     Err(EntityError::bad_request(format!(
-        "Visitors could download `{}`, which looks like a key, a credential or a dump. Keep it out of the static \
-         directory, or write `!{}` in {IGNORE_FILE} to publish it.",
+        "Visitors could download `{}`, which looks like a credential, a dump or a server's source. Keep it out of the \
+         static directory, or write `!{}` in {IGNORE_FILE} to publish it.",
         join(dir.unwrap_or("."), &file.path).escape_debug(),
         file_name(&file.path).escape_debug()
     )))

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use regex::Regex;
 use serde_json::Value;
 use whisp_plan::{
     paths::file_name,
@@ -43,6 +44,8 @@ pub enum Reason {
     Secret,
     /// Visitors could download it.
     NotForVisitors,
+    /// Visitors could download it, and a site does not run it.
+    ServerSource,
 }
 
 impl Archive {
@@ -100,12 +103,13 @@ impl Archive {
     /// If the code needs a withheld file, or a list of dependencies has a password.
     pub fn screen(&mut self, values: &[String]) -> Result<Vec<String>, Error> {
         self.check_references(values)?;
-        let (mut variables, mut keys, mut unpublished) = (Vec::new(), Vec::new(), Vec::new());
+        let [mut variables, mut keys, mut unpublished, mut source] = [const { Vec::new() }; 4];
         for Withheld { name, reason, .. } in std::mem::take(&mut self.withheld).into_values() {
             match reason {
                 Reason::Secret if has_variables(&name) => variables.push(name),
                 Reason::Secret => keys.push(name),
                 Reason::NotForVisitors => unpublished.push(name),
+                Reason::ServerSource => source.push(name),
             }
         }
         let confirm = format!("list them in {IGNORE_FILE} to confirm it, or write `!NAME` there to upload one");
@@ -113,6 +117,7 @@ impl Archive {
             (variables, LACKS_VARIABLE_FILES, "set them with --env, or store them as secrets"),
             (keys, "keys and credentials stay on this machine, so the upload lacks", &confirm),
             (unpublished, "dumps and files with credentials are not published, so the site lacks", &confirm),
+            (source, "a server's source is neither run nor published, so the site lacks", &confirm),
             (self.remove_tokens()?, tokens::LEFT_OUT, tokens::NEXT_STEP),
         ];
         let groups = groups.into_iter().filter(|(names, ..)| !names.is_empty());
@@ -124,10 +129,14 @@ impl Archive {
             return Ok(());
         }
         let is_uploaded = |path: &str| self.entries.keys().any(|name| references::has_suffix(name, path));
+        // A pattern that is one literal is found with `memmem`, which is optimized in every build.
+        let stem = |name: &str| Regex::new(&regex::escape(file_name(name).trim_end_matches(".json"))).ok();
+        let sought: Vec<_> = self.withheld.iter().map(|(name, withheld)| (name, withheld, stem(name))).collect();
         let check = |file: &str, text: &str| {
-            let may_name = |name: &str| text.contains(file_name(name).trim_end_matches(".json"));
             let mut source = None;
-            for (name, withheld) in self.withheld.iter().filter(|(name, _)| may_name(name)) {
+            for (name, withheld, _) in
+                sought.iter().filter(|(.., stem)| stem.as_ref().is_none_or(|it| it.is_match(text)))
+            {
                 let source = source.get_or_insert_with(|| Source::new(file, text));
                 let is_directory = withheld.folder.join(&withheld.name).is_dir();
                 if let Some(line) = source.line_naming(name, is_directory, is_uploaded) {
@@ -193,6 +202,9 @@ impl Withheld {
             }
             Reason::NotForVisitors => {
                 ("a dump or a credential and is not published", "move it out of the static directory", "publish")
+            }
+            Reason::ServerSource => {
+                ("a server's source and is neither run nor published", "start the server with --command", "publish")
             }
         };
         Error::Usage(format!(

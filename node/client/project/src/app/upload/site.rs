@@ -1,5 +1,7 @@
-//! Finds the files that a site must not publish: deployment settings, keys, dumps, and the source of functions and other apps.
+//! Finds the files that a site must not publish: deployment settings, keys, dumps, and the source of servers, functions and
+//! other apps.
 
+mod server;
 #[cfg(test)]
 mod tests;
 
@@ -50,6 +52,17 @@ pub(super) struct Site<'a> {
     directory: PathBuf,
 }
 
+/// The names of the files that a site leaves out.
+#[derive(Default)]
+pub(super) struct Unpublished {
+    /// They hold credentials or data.
+    pub sensitive: BTreeSet<String>,
+    /// The source of a server.
+    pub server: BTreeSet<String>,
+    /// Its settings, functions and other apps.
+    pub deployment: BTreeSet<String>,
+}
+
 /// Whom a file belongs to. Of several claims, the last variant wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
@@ -66,10 +79,12 @@ impl<'a> Site<'a> {
         Some(Self { upload, scope, confirmed, directory })
     }
 
-    /// The names of the files to leave out: those with credentials or data, and those that belong to the deployment.
     /// The filter has already withheld the `secrets`.
-    pub fn withheld(&self, secrets: &[String]) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (mut sensitive, mut withheld) = (BTreeSet::new(), BTreeSet::new());
+    ///
+    /// # Errors
+    /// If the app's own server is among the files that visitors would get.
+    pub fn unpublished(&self, secrets: &[String]) -> Result<Unpublished, String> {
+        let (mut sensitive, mut server, mut withheld) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let mut used = self.used_from_outside();
         // A manifest with a key in it still says which files are functions.
         for path in secrets.iter().map(|name| self.upload.root.join(name)).filter(|path| path.is_file()) {
@@ -82,10 +97,11 @@ impl<'a> Site<'a> {
             let path = self.upload.root.join(name);
             let is_small = self.upload.files[name] <= content::MAX_BYTES;
             let read = || is_small.then(|| text::read(&path, content::MAX_BYTES).ok()).flatten();
+            let (head, served_name) = (filter::head(&path), below(self.served(), name));
             // The filter lets the keys of installed packages pass, but visitors get none.
             let is_private = || {
                 !self.scope.is_built
-                    && (secret_files::is_private(name, &|limit| filter::head(&path, limit))
+                    && (secret_files::is_private(served_name, &head)
                         || packed::holds_private(name, || filter::open(&path)))
             };
             match content::examine(name, read) {
@@ -94,6 +110,7 @@ impl<'a> Site<'a> {
                     withheld.insert(name.clone());
                 }
                 None if !is_private() => {}
+                None if secret_files::is_server_source(served_name, &head) => _ = server.insert(name.clone()),
                 Some(PrivateContent::Credentials) | None => _ = sensitive.insert(name.clone()),
             }
         }
@@ -101,14 +118,25 @@ impl<'a> Site<'a> {
         let mut shared = Vec::new();
         for name in self.candidates().filter(|name| !sensitive.contains(*name)) {
             match self.owner(name, &uses) {
-                Owner::Shared if !withheld.contains(name) => shared.push(name),
-                Owner::Other => {}
+                Owner::Shared if !withheld.contains(name) && !server.contains(name) => shared.push(name),
+                Owner::Other => _ = server.remove(name),
                 Owner::Site | Owner::Shared => continue,
             }
             withheld.insert(name.clone());
         }
+        server::check_own(self, &server, &withheld)?;
+        let mut modules = server::modules(self, &server);
+        modules.retain(|name| !sensitive.contains(*name) && !withheld.contains(*name));
+        withheld.extend(server.iter().chain(modules.iter().copied()).cloned());
+        shared.extend(&modules);
         self.release_referenced(shared, &mut withheld);
-        (sensitive, withheld)
+        server.extend(modules.into_iter().filter(|name| withheld.contains(*name)).cloned());
+        withheld.retain(|name| !server.contains(name));
+        Ok(Unpublished { sensitive, server, deployment: withheld })
+    }
+
+    fn served(&self) -> &str {
+        self.scope.served.unwrap_or(".")
     }
 
     fn candidates(&self) -> impl Iterator<Item = &String> {
@@ -180,7 +208,7 @@ impl<'a> Site<'a> {
 pub(in crate::app) fn check_archive(archive: &FileTree, served: &str) -> Result<(), String> {
     let published = PublishedNames::of(&archive.read(IGNORE_FILE).unwrap_or_default());
     let is_withheld = |name: &str| {
-        secret_files::is_private(name, &|limit| archive.head(name, limit))
+        secret_files::is_private(below(served, name), &|limit| archive.head(name, limit))
             || packed::holds_private(name, || archive.head(name, MAX_PACKED_BYTES).map(Cursor::new))
             || content::examine(name, || archive.read(name)).is_some()
     };
@@ -190,10 +218,15 @@ pub(in crate::app) fn check_archive(archive: &FileTree, served: &str) -> Result<
         return Ok(());
     }
     Err(format!(
-        "the zip file would publish the keys, dumps or deployment settings in {}; remove them, deploy the folder, or \
+        "the zip file would publish the keys, dumps, server source or deployment settings in {}; remove them, deploy the folder, or \
          write `!NAME` in a {IGNORE_FILE} at the top of the zip",
         some(names)
     ))
+}
+
+/// The path of `name` from the `served` directory, which holds it.
+fn below<'a>(served: &str, name: &'a str) -> &'a str {
+    name.strip_prefix(served).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name)
 }
 
 /// Whether `text` has `file` as the end of a path or as a whole word.

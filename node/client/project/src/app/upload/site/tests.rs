@@ -106,6 +106,53 @@ fn a_server_gets_its_settings_but_no_file_of_credentials() {
 }
 
 #[test]
+fn data_with_a_credential_is_published_only_by_its_name() {
+    let mut files = vec![
+        ("index.html", ""),
+        ("params.json", r#"{"password": "word"}"#),
+        ("en.json", r#"{"password": "Password"}"#),
+    ];
+    assert_eq!(published(&files), "en.json index.html");
+    assert!(uploaded(&files, &UploadScope::default()).contains("params.json"), "a server publishes nothing");
+    files.push((IGNORE_FILE, "!params.json"));
+    assert_eq!(published(&files), "en.json index.html params.json");
+}
+
+#[test]
+fn a_servers_source_stays_with_what_it_imports() {
+    let site = UploadScope { served: Some("."), is_only_served: true, ..UploadScope::default() };
+    let mut files = vec![
+        ("index.html", "<script src='lib/tax.js'></script>"),
+        ("server.js", "require('./lib/orders'); require('./lib/tax.js')"),
+        ("lib/orders.js", "import prices from '../prices.json'"),
+        ("lib/tax.js", ""),
+        ("prices.json", "{}"),
+        ("jobs/mail.py", "send()"),
+        ("downloads/plot.py", "plot()"),
+    ];
+    let upload = select(folder(&files).path(), &site).unwrap();
+    assert_eq!(upload.files.keys().collect::<Vec<_>>(), ["downloads/plot.py", "index.html", "lib/tax.js"]);
+    let named = "a server's source is neither run nor published, so the site lacks jobs/mail.py, lib/orders.js, \
+                 prices.json, server.js;";
+    assert!(upload.warnings.len() == 1 && upload.warnings[0].starts_with(named), "{:?}", upload.warnings);
+    files.push((IGNORE_FILE, "!server.js"));
+    assert!(published(&files).contains("server.js"));
+
+    let form = [("www/index.html", "<form action='send.php'>"), ("www/send.php", "<?php")];
+    let error = select(folder(&form).path(), &UploadScope { served: Some("www"), ..site }).err().unwrap();
+    assert!(error.starts_with("www/index.html:1 names `www/send.php`, which looks like a server's source"), "{error}");
+}
+
+#[test]
+fn an_app_does_not_serve_the_code_that_it_runs() {
+    let (files, needed) = ([("main.js", "start()"), ("public/app.js", "show()")], ["main.js".to_owned()]);
+    let scope = |served| UploadScope { served: Some(served), needed: &needed, ..UploadScope::default() };
+    let error = select(folder(&files).path(), &scope(".")).err().unwrap();
+    assert!(error.starts_with("visitors could download the server's source in main.js;"), "{error}");
+    assert_eq!(uploaded(&files, &scope("public")), "main.js public/app.js");
+}
+
+#[test]
 fn dumps_are_not_published_but_a_server_or_a_build_gets_them() {
     let files = [("index.html", ""), ("db/shop.sql", ""), ("public/a.sqlite", ""), ("secrets.json", "{}")];
     assert_eq!(published(&files), "index.html");
@@ -126,4 +173,6 @@ fn a_zip_file_with_such_files_is_refused() {
     let archive = FileTree::memory(files);
     assert!(check_archive(&archive, "a").unwrap_err().contains("in a/b.sql, a/live.yaml;"));
     assert_eq!(check_archive(&archive, "b"), Ok(()));
+    let server = FileTree::memory([("www/app.py", "serve()")]);
+    assert!(check_archive(&server, "www").unwrap_err().contains("in www/app.py;"));
 }
