@@ -43,7 +43,8 @@ pub fn check_image(node: &TestNode, image: &str) {
     for private_port in ["80", "8081"] {
         let mut with_private_port = definition(image, "PRIVATE_PORT", private_port);
         with_private_port["annotations"][0]["value"] = json!({ "form": "server" });
-        deploy(&api, "shop", &with_private_port);
+        // The private port answers 404.
+        assert_eq!(roll_out(&api, "shop", &with_private_port).expect(200)["probeStatus"], 200, "{private_port}");
         assert_eq!(visitor.get("/").text().unwrap(), " on 8080");
     }
 
