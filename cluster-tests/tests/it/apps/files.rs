@@ -207,6 +207,12 @@ fn a_site_publishes_a_dump_only_by_its_name() {
     user.ok(&built);
     user.ok(&["app", "deploy", "plain", "site"]);
     assert_eq!([status("built", "/backup.sql"), status("plain", "/backup.sql")], [200, 200]);
+
+    let files = || pages("page").file("backup.sql", 0o644, "content");
+    deploy(&node.api(), "moved", &site(files(), json!({ "dir": "dist" })));
+    let annotations = &site(files(), json!({ "dir": "." }))["annotations"];
+    let refusal = node.api().put("/actions/moved?overwrite=true", &json!({ "annotations": annotations })).expect(400);
+    assert!(refusal["error"].to_string().contains("send the app's files"), "{refusal}");
 }
 
 mod slow {

@@ -83,6 +83,18 @@ pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> R
     )))
 }
 
+/// Checks an update without code. [`check_files`] has seen only the directory that `stored` serves.
+pub(super) fn check_same_directory(action: &Action, stored: &Action) -> Result<(), EntityError> {
+    let directory = |action| Some(App::of(action).ok()??.files?.dir);
+    match directory(action) {
+        Some(dir) if directory(stored).as_ref() != Some(&dir) => Err(EntityError::bad_request(format!(
+            "To publish the directory `{}`, send the app's files with the update.",
+            dir.escape_debug()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Refuses a `project` with an essential rule that would not apply to the files `served` from `dir`.
 fn check_rules(
     project: &Project<'_>,

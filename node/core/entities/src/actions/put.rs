@@ -187,6 +187,8 @@ impl Entities {
         published::check_annotations(&action)?;
         if let Some((_, Some(code))) = sent.as_ref().filter(|_| rollouts::is_app(&action)) {
             published::check_files(&action, code, ingress::access(&self.0.meta, &name)?.max(restriction))?;
+        } else if let Some(stored) = stored {
+            published::check_same_directory(&action, stored)?;
         }
         if !matches!(action.exec, Exec::Sequence { .. }) {
             action.parameters = self.0.keyring.try_lock(action.parameters)?;
