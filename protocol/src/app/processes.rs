@@ -38,6 +38,9 @@ pub struct AppProcesses {
     /// The app's servers are never paused.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub always_on: bool,
+    /// Its owner wants pauses although it has a scheduler. Only clients use this, and store it as `"alwaysOn": false`.
+    #[serde(skip)]
+    pub declines_always_on: bool,
     /// The streams of a replaced version close after the grace period, as those of a sticky app do.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub close_streams: bool,

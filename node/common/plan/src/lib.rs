@@ -39,6 +39,7 @@ mod provider;
 mod providers;
 pub mod quoted_names;
 pub mod recipe;
+mod schedulers;
 pub mod secret_files;
 mod selection;
 mod server_signs;
@@ -71,6 +72,7 @@ pub use self::{
     procfile::procfile_declares,
     providers::actions::{COMPILED_LAUNCHER, LAUNCHER_DIR, builds_executable, first_error, reports_failed_download},
     providers::{javascript::survey as javascript, python::survey as python},
+    schedulers::work_between_requests,
     server_signs::check_detected_site,
     settings::PlanSettings,
     tree::FileTree,

@@ -244,7 +244,8 @@ impl AppSource {
         // With another kind, a jar is unpacked like any zip file.
         let is_jar = has_extension(&name, &["jar"]) && self.settings.family().is_none_or(|family| family == "java");
         if self.image.is_none() && (is_jar || beside.is_elf(&name)) {
-            let bundle = Bundle::new(self, whisp_plan::plan_single_file(&beside, &name, &self.settings)?, &beside);
+            let plan = whisp_plan::plan_single_file(&beside, &name, &self.settings)?;
+            let bundle = Bundle::new(self, plan, &beside.only_files([&*name]));
             let mut upload = Upload::default();
             upload.add_file(path, &name)?;
             return Ok(Bundle { code: Some(upload.zip()?), files: vec![name.into_owned()], ..bundle });
@@ -277,7 +278,7 @@ pub(super) fn own_program(tree: &FileTree, command: &str) -> Option<(String, Vec
 }
 
 impl Bundle {
-    fn new(source: &AppSource, plan: BuildPlan, tree: &FileTree) -> Self {
+    fn new(source: &AppSource, mut plan: BuildPlan, tree: &FileTree) -> Self {
         let (kind, image) = match (plan.language.as_str(), &source.settings.kind) {
             ("nodejs" | "python", Some(kind)) if kind.contains(':') => (kind.clone(), None),
             (language @ ("nodejs" | "python"), _) => (format!("{language}:default"), None),
@@ -288,10 +289,13 @@ impl Bundle {
         let package = || serde_json::from_str::<Value>(&tree.read("package.json")?).ok();
         let has_script =
             needs_build && plan.language == "nodejs" && package().is_some_and(|it| it["scripts"]["build"].is_string());
+        let idle_work = if source.is_from_path() { whisp_plan::work_between_requests(tree, &plan) } else { None };
+        let processes = source.process_flags.resolve(&plan, &source.previous_processes, idle_work.is_some());
+        plan.reasons.extend(idle_work.filter(|_| processes.always_on));
         Self {
             source: source.clone(),
             app: plan.app.clone().expect("the plan of an app has one"),
-            processes: source.process_flags.resolve(&plan, &source.previous_processes),
+            processes,
             kind,
             image,
             image_files: None,
@@ -403,7 +407,7 @@ impl Bundle {
     pub fn annotations(&self) -> Map<String, Value> {
         let build = self.build.as_ref().filter(|_| self.image.is_none()).map(|command| json!({ "command": command }));
         let settings = self.sent_settings.as_ref().map(|settings| json!(settings));
-        let processes = (self.processes != AppProcesses::default()).then(|| json!(self.processes));
+        let processes = processes::annotation(&self.processes);
         let dockerfile = self.source.own_image.as_ref().and_then(ImageSource::build);
         let all = [
             (ANNOTATION, Some(json!(self.app))),

@@ -4,7 +4,7 @@ use protocol::app::{
     Form,
     processes::{ANNOTATION, AppProcesses, RELEASE},
 };
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 pub(crate) use whisp_client::commands::activation::time::{duration, parse_duration};
 use whisp_client::output;
 use whisp_plan::{BuildPlan, DeclaredProcess, shell};
@@ -31,7 +31,7 @@ pub(crate) struct ProcessFlags {
     /// Never pause the app's idle containers
     #[arg(long, overrides_with = "no_always_on", help_heading = LIFECYCLE)]
     pub always_on: bool,
-    /// Pause idle containers again
+    /// Pause idle containers, even if the app has a scheduler
     #[arg(long, help_heading = LIFECYCLE)]
     pub no_always_on: bool,
     /// Close a replaced version's WebSockets and event streams after the grace period
@@ -62,11 +62,13 @@ fn worker(text: &str) -> Result<(String, String), &'static str> {
 
 impl ProcessFlags {
     /// The annotation of a version. Its commands are the `plan`'s, and the rest is `previous`'s unless a flag sets it.
-    pub fn resolve(&self, plan: &BuildPlan, previous: &AppProcesses) -> AppProcesses {
+    pub fn resolve(&self, plan: &BuildPlan, previous: &AppProcesses, works_between_requests: bool) -> AppProcesses {
         let kept = if plan.form() == Some(Form::Static) { &AppProcesses::default() } else { previous };
         let has_web = !plan.is_without_web();
+        let is_declined = !self.always_on && (self.no_always_on || kept.declines_always_on);
         AppProcesses {
-            always_on: self.always_on || kept.always_on && has_web && !self.no_always_on,
+            always_on: self.always_on || !is_declined && (kept.always_on && has_web || works_between_requests),
+            declines_always_on: is_declined && works_between_requests,
             close_streams: self.close_streams || kept.close_streams && has_web && !self.no_close_streams,
             stop_grace_ms: self.stop_grace_ms.or(kept.stop_grace_ms),
             task_timeout_ms: self.task_timeout_ms.or(kept.task_timeout_ms),
@@ -111,7 +113,18 @@ pub(crate) fn planned(plan: &BuildPlan) -> AppProcesses {
 }
 
 pub(crate) fn of(annotations: &Map<String, Value>) -> AppProcesses {
-    annotations.get(ANNOTATION).and_then(|value| serde_json::from_value(value.clone()).ok()).unwrap_or_default()
+    let Some(value) = annotations.get(ANNOTATION) else { return AppProcesses::default() };
+    let declines_always_on = value["alwaysOn"] == false;
+    AppProcesses { declines_always_on, ..serde_json::from_value(value.clone()).unwrap_or_default() }
+}
+
+/// The value that [`of`] reads, unless all is at its default.
+pub(super) fn annotation(processes: &AppProcesses) -> Option<Value> {
+    let mut value = json!(processes);
+    if processes.declines_always_on {
+        value["alwaysOn"] = false.into();
+    }
+    (*processes != AppProcesses::default()).then_some(value)
 }
 
 /// After a deployment, says how to start the workers that are scaled to 0.

@@ -200,6 +200,23 @@ fn an_app_that_uses_postgresql_neither_loses_data_nor_is_sticky() {
     }
 }
 
+#[test]
+fn an_app_with_a_scheduler_stays_on_until_its_owner_declines() {
+    let folder = folder(&[PACKAGE, ("a.js", "require('node-cron')")]);
+    let mut previous = super::processes::of(&serde_json::Map::new());
+    // Each deployment replaces the one before.
+    for (on, off, is_on) in
+        [(false, false, true), (false, true, false), (false, false, false), (true, false, true), (false, false, true)]
+    {
+        let mut source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new());
+        (source.process_flags.always_on, source.process_flags.no_always_on) = (on, off);
+        source.previous_processes = previous;
+        let bundle = source.bundle().unwrap();
+        previous = super::processes::of(&bundle.annotations());
+        assert_eq!((previous.always_on, bundle.reason().contains("a.js has a scheduler")), (is_on, is_on));
+    }
+}
+
 mod variable_files {
     use super::bundled;
 

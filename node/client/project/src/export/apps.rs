@@ -181,6 +181,9 @@ fn write_lifecycle(entry: &mut Mapping, stored: &AppProcesses) {
             entry.set(key, true);
         }
     }
+    if stored.declines_always_on {
+        entry.set("always-on", false);
+    }
     for (key, ms) in [("stop-grace", stored.stop_grace_ms), ("task-timeout", stored.task_timeout_ms)] {
         ms.into_iter().for_each(|ms| entry.set(key, processes::duration(ms)));
     }

@@ -129,7 +129,7 @@ tables! {
         "release": Text,
             "A command that runs once before a new version gets requests, or `false` to leave out the Procfile's.";
         "workers": Named(&Text), "The command of each worker, or `false` to leave out its line of the Procfile.";
-        "always-on": Boolean, "Keeps the app's idle containers from being paused.";
+        "always-on": Boolean, "Keeps the app's idle containers from being paused. A known scheduler implies it.";
         "close-streams": Boolean, "Closes a replaced version's WebSockets and event streams after `stop-grace`.";
         "stop-grace": Quantity("duration"), "The time between SIGTERM and SIGKILL. The default is `30s`.";
         "task-timeout": Quantity("duration"),

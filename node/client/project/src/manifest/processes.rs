@@ -13,8 +13,10 @@ impl Reader<'_> {
     pub(super) fn processes(&mut self, fields: &Fields<'_>) -> ProcessFlags {
         let expected = "a duration such as `30s`, `10m` or `2h`";
         let megabytes = "a size in whole megabytes, such as `512MB` or `1GB`";
+        let always_on = self.boolean(fields.get("always-on"));
         let mut flags = ProcessFlags {
-            always_on: self.flag(fields.get("always-on")),
+            always_on: always_on == Some(true),
+            no_always_on: always_on == Some(false),
             close_streams: self.flag(fields.get("close-streams")),
             stop_grace_ms: self.parsed(fields.get("stop-grace"), expected, |text| parse_duration(text).ok()),
             task_timeout_ms: self.parsed(fields.get("task-timeout"), expected, |text| parse_duration(text).ok()),
