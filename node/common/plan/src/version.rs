@@ -98,7 +98,7 @@ pub fn components(version: &str) -> Vec<u64> {
     numbers.split('.').map_while(|number| number.parse().ok()).collect()
 }
 
-fn parse<T: FromStr>(text: &str) -> Option<T> {
+pub(crate) fn parse<T: FromStr>(text: &str) -> Option<T> {
     (text.len() <= MAX_BYTES).then(|| text.parse().ok())?
 }
 

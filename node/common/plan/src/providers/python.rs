@@ -20,6 +20,7 @@ mod pipenv;
 mod poetry;
 mod project;
 mod pyproject;
+mod stale_list;
 mod steps;
 pub mod survey;
 #[cfg(test)]

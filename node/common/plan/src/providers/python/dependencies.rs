@@ -8,13 +8,13 @@ use super::{
     pip::{self, REQUIREMENTS},
     pipenv,
     project::{PYPROJECT, Project},
-    pyproject,
+    pyproject, stale_list,
     steps::{installer, or_else, or_warn, write_list},
     uv,
 };
 use crate::{BuildStep, PlanRefusal, paths::resolve, programs::EnvironmentFile};
 
-/// In order of precedence.
+/// In order of precedence, but see [`Manifest::choose`].
 const MANIFESTS: [(&str, Manifest); 18] = [
     (REQUIREMENTS, Manifest::Requirements),
     ("uv.lock", Manifest::UvLock),
@@ -93,12 +93,27 @@ impl Manifest {
         };
         MANIFESTS.into_iter().find(|(name, manifest)| project.has(name) && lists_packages(name, *manifest))
     }
+
+    /// The file to install from. It is that of [`Self::find`], unless a lockfile replaces requirements.txt.
+    pub fn choose(project: &Project<'_>) -> Result<Option<(&'static str, Self)>, PlanRefusal> {
+        let first = Self::find(project);
+        let lock = MANIFESTS.into_iter().find(|(name, _)| name.ends_with(".lock") && project.has(name));
+        let is_bundled = project.brings_environment() || project.has_packages_at_top();
+        Ok(match (first, lock) {
+            (Some((REQUIREMENTS, _)), Some((name, manifest)))
+                if !is_bundled && stale_list::yields_to(project, name, manifest)? =>
+            {
+                lock
+            }
+            _ => first,
+        })
+    }
 }
 
 impl Dependencies {
     pub fn read(project: &Project<'_>) -> Result<Self, PlanRefusal> {
         let conda = EnvironmentFile::read(project.tree);
-        let Some((name, manifest)) = Manifest::find(project).filter(|_| !project.brings_environment()) else {
+        let Some((name, manifest)) = Manifest::choose(project)?.filter(|_| !project.brings_environment()) else {
             if !conda.pip.is_empty() && !project.brings_environment() {
                 return Ok(pip::of_environment_file(project, &conda));
             }
@@ -117,8 +132,8 @@ impl Dependencies {
             Manifest::Pipenv => pipenv::read(project)?,
             Manifest::Setuptools => Self::of_setuptools(project, &file),
         };
-        let unused =
-            MANIFESTS.iter().filter(|(other, _)| other.ends_with(".lock") && *other != name && project.has(other));
+        let competes = |other: &str| other.ends_with(".lock") || other == REQUIREMENTS;
+        let unused = MANIFESTS.iter().filter(|(other, _)| competes(other) && *other != name && project.has(other));
         found.warnings.extend(unused.map(|(other, _)| format!("{other} is not used, because {name} takes precedence")));
         if conda.pip.iter().any(|line| !line.ends_with(name)) {
             found

@@ -84,6 +84,21 @@ pub(super) fn read(project: &Project<'_>, name: &str) -> Result<Dependencies, Pl
     Ok(found)
 }
 
+/// What requirements.txt and the files that it includes ask for.
+pub(super) struct Listed {
+    pub list: RequirementList,
+    /// The lines of `list` that replace obsolete pins.
+    pub raised: Vec<String>,
+    /// Whether `list` lacks a line whose path only the installer can resolve.
+    pub has_unknown_path: bool,
+}
+
+pub(super) fn listed(project: &Project<'_>) -> Result<Listed, PlanRefusal> {
+    let mut reader = Reader::new(project);
+    reader.include(&project.path(REQUIREMENTS), Role::Requirements)?;
+    Ok(Listed { list: reader.list, raised: reader.raised, has_unknown_path: reader.has_unknown_path })
+}
+
 /// The `pip` list of an environment.yml. What is wrong with it becomes a warning.
 pub(super) fn of_environment_file(project: &Project<'_>, file: &EnvironmentFile) -> Dependencies {
     let mut reader = Reader::new(project);

@@ -74,11 +74,11 @@ fn requirement(name: &str, entry: &Value) -> String {
     format!("{name}{}{origin}{marker}{hashes}", extras(entry))
 }
 
-fn pipfile(project: &Project<'_>) -> Result<Value, PlanRefusal> {
+pub(super) fn pipfile(project: &Project<'_>) -> Result<Value, PlanRefusal> {
     Ok(project.tree.toml(&project.path(PIPFILE))?.unwrap_or_default())
 }
 
-fn lockfile(project: &Project<'_>) -> Result<Value, PlanRefusal> {
+pub(super) fn lockfile(project: &Project<'_>) -> Result<Value, PlanRefusal> {
     let path = project.path(LOCKFILE);
     let Some(text) = project.tree.lockfile(&path)? else { return Ok(Value::Null) };
     serde_json::from_str(&text)

@@ -10,6 +10,15 @@ use crate::{PlanRefusal, version::components};
 
 const PRODUCTION_GROUPS: [&str; 3] = ["main", "prod", "production"];
 
+/// The normalized names of the packages that Poetry's tables require in production.
+pub(super) fn production_names(project: &Project<'_>) -> Vec<String> {
+    let poetry = project.tool("poetry");
+    let groups = PRODUCTION_GROUPS.into_iter().flat_map(|group| fields(&poetry["group"][group]["dependencies"]));
+    let entries = fields(&poetry["dependencies"]).chain(groups);
+    let required = entries.filter(|(name, entry)| *name != "python" && entry["optional"] != true);
+    required.map(|(name, _)| normalize(name)).collect()
+}
+
 pub(super) fn add_dependencies(
     project: &Project<'_>,
     is_locked: bool,

@@ -50,7 +50,7 @@ pub fn unresolved_import(module: &str) -> String {
 /// `None` unless a file in `dir` lists packages.
 pub fn listed_packages(tree: &FileTree, dir: &str) -> Result<Option<ListedPackages>, PlanRefusal> {
     let project = Project::in_directory(tree, dir)?;
-    let Some((file, _)) = Manifest::find(&project) else { return Ok(None) };
+    let Some((file, _)) = Manifest::choose(&project)? else { return Ok(None) };
     let dependencies = Dependencies::read(&project)?;
     let members = members(&project)?;
     let mut names: BTreeSet<String> = dependencies.versions.into_keys().collect();
