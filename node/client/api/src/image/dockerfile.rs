@@ -95,23 +95,15 @@ impl fmt::Display for DockerBuild {
 }
 
 impl DockerfileChoice {
-    /// The same build in `folder`, except for another `target`.
+    /// A build of the same file in `folder`.
     pub(super) fn repeat(
         &self,
         folder: &Path,
         target: Option<String>,
         arguments: BuildArguments,
     ) -> Result<DockerBuild, String> {
-        let missing = self.build_args.iter().filter(|name| !arguments.contains_key(*name));
-        let missing: Vec<String> = missing.map(|name| format!("--build-arg {name}=VALUE")).collect();
-        if !missing.is_empty() {
-            return Err(format!(
-                "the values of build arguments are not stored; repeat {}, or start anew with --dockerfile",
-                missing.join(" ")
-            ));
-        }
         let file = self.file.as_ref().map(|file| folder.join(file));
-        DockerBuild::new(folder, file.as_deref(), target.or_else(|| self.target.clone()), arguments)
+        DockerBuild::new(folder, file.as_deref(), target, arguments)
     }
 }
 

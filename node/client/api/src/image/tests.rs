@@ -149,8 +149,7 @@ fn a_choice_applies_in_another_clone_and_stores_no_values() {
 
     let choice: DockerfileChoice = serde_json::from_value(stored).unwrap();
     let repeat = |flags: ImageFlags| flags.source(Some(&second.path().join("src")), Some(&choice));
-    assert!(repeat(ImageFlags::default()).err().unwrap().to_string().contains("repeat --build-arg TOKEN=VALUE"));
-    let source = repeat(with_token()).unwrap().unwrap();
+    let source = repeat(ImageFlags { target: Some("web".to_owned()), ..with_token() }).unwrap().unwrap();
     let build: &DockerBuild = source.build().unwrap();
     assert_eq!(build.file, crate::platform::canonicalize(second.path()).unwrap().join("web.docker"));
 

@@ -63,7 +63,7 @@ pub struct Arguments {
     /// Git commit to record for this version [default: that of DIR]
     #[arg(long, value_name = "HASH", value_parser = commit::parse)]
     commit: Option<String>,
-    /// Show the plan and the files to upload; it contacts the host only for --keep-flags
+    /// Show the plan and the files to upload; it asks the host only for the current version's flags
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -261,13 +261,9 @@ impl Arguments {
 
     fn preview(&self, variables: &Changes) -> Result<(), Error> {
         let source = |stored| self.source(self.build.build_secret.clone(), variables.values().collect(), stored);
-        let stored;
-        let bundle = if self.omission.keep_flags {
-            let host = Host::open(&self.connection)?;
-            stored = self.stored(&host, &own_name(&host, &self.name)?)?.0;
-            self.draft(&host, source(stored.as_ref())?, stored.as_ref())?.bundle
-        } else {
-            self.bundle(&source(None)?).map_err(failed)?
+        let bundle = match self.current_version()? {
+            Some((host, stored)) => self.draft(&host, source(Some(&stored))?, Some(&stored))?.bundle,
+            None => self.bundle(&source(None)?).map_err(failed)?,
         };
         bundle.check_access(self.access.unwrap_or(AppAccess::Public)).map_err(failed)?;
         bundle.source.own_image.iter().filter_map(ImageSource::build).try_for_each(DockerBuild::check_context)?;
@@ -281,20 +277,40 @@ impl Arguments {
         self.describe(&bundle, &notes)
     }
 
+    /// The app that a dry run would replace. A dry run also works without a host.
+    fn current_version(&self) -> Result<Option<(Host, Stored)>, Error> {
+        if !self.omission.keep_flags && self.connection.client().is_err() {
+            return Ok(None);
+        }
+        let read = || -> Result<_, Error> {
+            let host = Host::open(&self.connection)?;
+            let stored = self.stored(&host, &own_name(&host, &self.name)?)?.0;
+            Ok(stored.map(|stored| (host, stored)))
+        };
+        match read() {
+            Err(error) if !self.omission.keep_flags => {
+                note(&format!("The plan lacks any flags that a current version would add: {error}"));
+                Ok(None)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Bundles `source` with those flags of the `stored` app that the user keeps.
     fn draft(&self, host: &Host, mut source: AppSource, stored: Option<&Stored>) -> Result<Draft, Error> {
         let previous = stored.map(|stored| version_flags::of_version(host, stored, &source)).transpose()?;
         let previous = previous.unwrap_or_default();
         let omitted = source.omitted(previous.clone());
         source.forget_ended_processes(&previous);
-        if !self.omission.keeps(&self.name, &omitted)? {
+        let kept = self.omission.kept(&omitted);
+        if kept.is_empty() {
             return Ok(Draft { bundle: self.bundle(&source).map_err(failed)?, settings: source.settings, omitted });
         }
         let with_remedy = |cause| match self.bundle(&source) {
-            Ok(_) => failed(format!("{cause} (--drop-flags deploys without the kept flags)")),
+            Ok(_) => failed(format!("{cause} (--unset-flag FLAG drops one of the kept flags, and --drop-flags all)")),
             Err(_) => failed(cause),
         };
-        let complete = source.clone().with_flags(&omitted).map_err(with_remedy)?;
+        let complete = source.clone().with_flags(&kept).map_err(with_remedy)?;
         Ok(Draft { bundle: self.bundle(&complete).map_err(with_remedy)?, settings: complete.settings, omitted })
     }
 

@@ -1,7 +1,7 @@
-//! The flags that say how one version of an app is built and run. The next version has them only if they are kept.
+//! The flags that say how one version of an app is built and run. The next version keeps them unless they are dropped.
 //!
 //! `recorded` stores them with a version and reads them back, `inferred` derives them for a version without a record,
-//! and `choice` decides whether a deployment keeps those that it omits.
+//! and `choice` has the flags that drop them.
 
 mod choice;
 mod inferred;
@@ -185,7 +185,9 @@ impl AppSource {
                 ("image", _) => self.image = Some(as_text(flag.value.clone())),
                 ("target", Some(ImageSource::Dockerfile(build))) => build.set_target(as_text(flag.value.clone())),
                 ("build-arg", _) => {
-                    return Err(format!("the values of build arguments are not stored; repeat {flag}=VALUE"));
+                    let all = flags.iter().filter(|it| it.definition == flag.definition);
+                    let all: Vec<String> = all.map(|flag| format!("{flag}=VALUE")).collect();
+                    return Err(format!("the values of build arguments are not stored; repeat {}", all.join(" ")));
                 }
                 _ => flag.add_to(&mut settings),
             }

@@ -1,73 +1,65 @@
-//! Decides whether a deployment keeps the flags that it omits.
+//! Decides which of the flags that it omits a deployment keeps.
 
-use std::{
-    env,
-    io::{self, IsTerminal},
-};
+use whisp_client::output;
 
-use whisp_client::{output, platform};
+use super::{TABLE, VersionFlag};
+use crate::problem::one_line;
 
-use super::VersionFlag;
-use crate::{Error, problem::one_line};
-
-const HEADING: &str = "Omitted flags (a terminal asks; a script drops them with a warning)";
+const HEADING: &str = "Flags of the current version, such as --static and --release (kept by default)";
 
 #[derive(clap::Args)]
 pub(crate) struct OmissionFlags {
-    /// Keep the flags that say how the current version is built and run, such as --spa and --release
+    /// Drop one of them, such as static, release, worker=NAME or build-arg=NAME
+    #[arg(long, value_name = "FLAG", value_parser = Selector::parse, help_heading = HEADING)]
+    unset_flag: Vec<Selector>,
+    /// Drop all that this command does not repeat
     #[arg(long, help_heading = HEADING)]
-    pub keep_flags: bool,
-    /// Drop those of them that this command does not repeat
-    #[arg(long, conflicts_with = "keep_flags", help_heading = HEADING)]
     drop_flags: bool,
+    /// Keep them, and with --dry-run fail if the host cannot tell them
+    #[arg(long, conflicts_with = "drop_flags", help_heading = HEADING)]
+    pub keep_flags: bool,
 }
 
-impl OmissionFlags {
-    /// Whether the new version of `app` gets the `omitted` flags. Tells the user.
-    pub(in crate::app) fn keeps(&self, app: &str, omitted: &[VersionFlag]) -> Result<bool, Error> {
-        if omitted.is_empty() {
-            return Ok(false);
+/// A flag, or one use of a repeatable flag.
+#[derive(Clone)]
+struct Selector {
+    name: &'static str,
+    subject: Option<String>,
+}
+
+impl Selector {
+    fn parse(text: &str) -> Result<Self, String> {
+        let text = text.trim_start_matches("--");
+        let (name, subject) = text.split_once('=').map_or((text, None), |(name, subject)| (name, Some(subject)));
+        match TABLE.iter().find(|row| row.name == name) {
+            Some(row) if subject.is_some() && !row.is_repeatable => Err(format!("write only `{name}`")),
+            Some(row) => Ok(Self { name: row.name, subject: subject.map(str::to_owned) }),
+            None => Err(format!("expected one of {}", TABLE.each_ref().map(|row| row.name).join(", "))),
         }
-        if self.keep_flags || self.drop_flags {
-            let verb = if self.keep_flags { "Keeping" } else { "Dropping" };
-            let flags: Vec<String> = omitted.iter().map(ToString::to_string).collect();
-            output::stderr_line(&one_line(&format!("{verb} the current version's flags: {}", flags.join(" "))));
-            return Ok(self.keep_flags);
-        }
-        if can_ask() {
-            return ask(app, omitted);
-        }
-        for flag in omitted {
-            output::warning(one_line(&format!(
-                "the previous version had {flag} and this one does not; repeat the flag, or add --keep-flags"
-            )));
-        }
-        Ok(false)
+    }
+
+    fn matches(&self, flag: &VersionFlag) -> bool {
+        flag.definition.name == self.name && (self.subject.is_none() || self.subject == flag.subject)
     }
 }
 
-/// Some CI services give their jobs a terminal, at which nobody would answer.
-fn can_ask() -> bool {
-    let is_ci = env::var("CI").is_ok_and(|value| !matches!(value.as_str(), "" | "0" | "false"));
-    io::stdin().is_terminal() && io::stderr().is_terminal() && !is_ci && !platform::is_wsk()
-}
-
-fn ask(app: &str, omitted: &[VersionFlag]) -> Result<bool, Error> {
-    output::stderr_line(&one_line(&format!("The current version of {app} has flags that this command omits:")));
-    omitted.iter().for_each(|flag| output::stderr_line(&format!("  {}", one_line(&flag.to_string()))));
-    loop {
-        eprint!("Keep them? [Y/n] ");
-        let mut answer = String::new();
-        let read = io::stdin().read_line(&mut answer);
-        if read.map_err(|error| Error::Failed(format!("cannot read the answer: {error}")))? == 0 {
-            output::stderr_line("");
-            let cause = "there was no answer, so nothing was deployed; --keep-flags or --drop-flags answers in advance";
-            return Err(Error::Failed(cause.to_owned()));
+impl OmissionFlags {
+    /// Those of the `omitted` flags that the new version gets. Tells the user.
+    pub(in crate::app) fn kept(&self, omitted: &[VersionFlag]) -> Vec<VersionFlag> {
+        let is_dropped = |flag: &VersionFlag| self.drop_flags || self.unset_flag.iter().any(|it| it.matches(flag));
+        let (dropped, kept): (Vec<_>, Vec<_>) = omitted.iter().cloned().partition(is_dropped);
+        for (verb, flags) in [("Keeping", &kept), ("Dropping", &dropped)] {
+            if !flags.is_empty() {
+                let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
+                output::stderr_line(&one_line(&format!("{verb} the current version's flags: {}", flags.join(" "))));
+            }
         }
-        match answer.trim().to_ascii_lowercase().as_str() {
-            "" | "y" | "yes" => return Ok(true),
-            "n" | "no" => return Ok(false),
-            _ => output::stderr_line("Press Enter to keep them, n to drop them, or Ctrl-C to deploy nothing."),
+        for Selector { name, subject } in
+            self.unset_flag.iter().filter(|it| !omitted.iter().any(|flag| it.matches(flag)))
+        {
+            let subject = subject.as_ref().map(|subject| format!(" {subject}")).unwrap_or_default();
+            output::warning(one_line(&format!("there is no kept flag --{name}{subject} to drop")));
         }
+        kept
     }
 }

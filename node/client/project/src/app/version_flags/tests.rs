@@ -14,7 +14,7 @@ const KEPT_BY_THE_APP: &str = "always-on no-always-on close-streams no-close-str
     task-memory worker-memory dockerfile no-dockerfile image-archive env env-file unset-env secret unset-secret \
     build-secret unset-build-secret host domain no-host access https-redirect no-https-redirect memory timeout \
     concurrency instances min-warm tag no-tags";
-const FOR_ONE_COMMAND: &str = "canary commit dry-run no-cache keep-flags drop-flags";
+const FOR_ONE_COMMAND: &str = "canary commit dry-run no-cache keep-flags drop-flags unset-flag";
 const SERVER: &str = "require('http').createServer().listen(process.env.PORT)";
 
 fn source(folder: &Path, flags: &str) -> AppSource {
