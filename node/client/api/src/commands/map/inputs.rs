@@ -3,7 +3,11 @@
 
 mod csv;
 mod cursor;
+mod delimiter;
+mod empty_rows;
+mod header;
 mod json;
+mod rows;
 mod spool;
 
 use std::{
@@ -11,8 +15,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use self::cursor::Cursor;
 pub(super) use self::spool::Spool;
+use self::{
+    cursor::Cursor,
+    empty_rows::{EmptyRows, Gap},
+};
 use super::api::Limits;
 use crate::{Error, output, platform, progress::Progress};
 
@@ -21,15 +28,24 @@ const MAX_PADDING: usize = 8;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct InputFile {
-    /// A file with JSON Lines, a JSON array, or CSV with a header; - is standard input
+    /// A file with JSON Lines, a JSON array, or CSV; - is standard input
     #[arg(value_name = "INPUTS")]
     path: PathBuf,
     /// The format of the inputs [default: by the file's extension and first line]
     #[arg(long)]
     format: Option<Format>,
     /// What separates the columns of CSV: one character, or "tab" [default: by the header]
-    #[arg(long, value_name = "CHARACTER", value_parser = csv::parse_delimiter)]
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter::parse)]
     delimiter: Option<u8>,
+    /// The first row of CSV names the columns [default: if that is evident]
+    #[arg(long)]
+    header: bool,
+    /// The first row of CSV is an input; each row becomes an array of strings, or a string if there is one column
+    #[arg(long, conflicts_with = "header")]
+    no_header: bool,
+    /// What to do with empty rows between the inputs of CSV or text [default: refuse the file]
+    #[arg(long, value_name = "CHOICE")]
+    empty_rows: Option<EmptyRows>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -94,11 +110,18 @@ impl InputFile {
         let mut cursor = Cursor::new(source, limits.max_input_bytes.saturating_mul(MAX_PADDING))?;
         let mut spool = Spool::new(limits).map_err(InputError::Spool)?;
         let mut warnings = Vec::new();
-        match self.choose_format(&cursor.preview())? {
+        let (format, gap) = (self.choose_format(&cursor.preview())?, Gap::new(self.empty_rows));
+        match format {
+            Format::Jsonl | Format::Json | Format::Text if self.header => {
+                return Err(invalid(1, "only CSV has a header; pass --format csv, or leave out --header"));
+            }
             Format::Jsonl => json::read_lines(&mut cursor, &mut spool)?,
             Format::Json => json::read_array(&mut cursor, &mut spool)?,
-            Format::Csv => warnings = csv::read(&mut cursor, self.known_delimiter(), &mut spool)?,
-            Format::Text => warnings.extend(read_text(&mut cursor, &mut spool)?),
+            Format::Csv => {
+                let delimiter = delimiter::choose(&mut cursor, self.delimiter, self.extension() == "tsv")?;
+                csv::read(&mut cursor, delimiter, self.has_header(), gap, &mut spool)?;
+            }
+            Format::Text => read_text(&mut cursor, gap, &mut spool)?,
         }
         if let Some(line) = spool.first_error_line {
             warnings.push(format!(
@@ -116,7 +139,9 @@ impl InputFile {
             let line = 1 + before.matches('\n').count() as u64;
             return Err(invalid(line, "a NUL byte is not text; unpack the file, or export it as CSV or JSON in UTF-8"));
         }
-        if let Some(format) = self.format.or(self.delimiter.map(|_| Format::Csv)) {
+        if let Some(format) =
+            self.format.or((self.delimiter.is_some() || self.has_header().is_some()).then_some(Format::Csv))
+        {
             return Ok(format);
         }
         let first = preview.trim_start().split(['\n', '\r']).next().unwrap_or_default().trim_end();
@@ -128,17 +153,20 @@ impl InputFile {
             ("json", _) | (_, Some('{') | None) => Ok(Format::Jsonl),
             // A string could also be the header of one column.
             _ if is_json && !first.starts_with('"') => Ok(Format::Jsonl),
-            _ if csv::delimiter_of(first).is_some() => Ok(Format::Csv),
+            // Prose has commas too.
+            (extension, _) if delimiter::of(first).is_some_and(|it| it != b',' || extension != "txt") => {
+                Ok(Format::Csv)
+            }
             _ => Err(invalid(
                 1,
-                "the format is ambiguous; pass --format csv if the first line is a header, --format text if each line \
+                "the format is ambiguous; pass --header if the first line names columns, --format text if each line \
                  is an input, or --format jsonl",
             )),
         }
     }
 
-    fn known_delimiter(&self) -> Option<u8> {
-        self.delimiter.or((self.extension() == "tsv").then_some(b'\t'))
+    fn has_header(&self) -> Option<bool> {
+        (self.header || self.no_header).then_some(self.header)
     }
 
     fn extension(&self) -> String {
@@ -146,19 +174,24 @@ impl InputFile {
     }
 }
 
-/// Each line that is not empty is a string. Returns a warning if later results no longer match their lines.
-fn read_text(cursor: &mut Cursor, spool: &mut Spool) -> Result<Option<String>, InputError> {
+/// Each line is a string.
+fn read_text(cursor: &mut Cursor, mut gap: Gap, spool: &mut Spool) -> Result<(), InputError> {
     let mut json = String::new();
-    let mut first_gap = None;
-    while cursor.skip_while(cursor::is_newline)?.is_some() {
-        let (line, expected) = (cursor.begin_input(), spool.count() + 1);
-        first_gap = first_gap.or((line > expected).then_some(expected));
+    while cursor.peek()?.is_some() {
+        let line = cursor.begin_input();
         cursor.keep_while(|byte| !cursor::is_newline(byte))?;
-        json.clear();
-        protocol::json::push_string(&mut json, cursor.kept_text()?);
-        spool.push(line, &json)?;
+        match cursor.kept_text()? {
+            "" => gap.add(line),
+            text => {
+                gap.close(r#""""#, spool)?;
+                json.clear();
+                protocol::json::push_string(&mut json, text);
+                spool.push(line, &json)?;
+            }
+        }
+        cursor.skip_line_end()?;
     }
-    Ok(first_gap.map(|line| format!("empty lines, such as line {line}, are no inputs and get no results")))
+    Ok(())
 }
 
 #[cfg(test)]

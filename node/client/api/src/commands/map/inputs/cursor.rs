@@ -74,6 +74,12 @@ impl Cursor {
         Ok(is_next)
     }
 
+    /// Passes one line break, if that is next.
+    pub fn skip_line_end(&mut self) -> Result<(), InputError> {
+        self.skip(b'\r')?;
+        self.skip(b'\n').map(drop)
+    }
+
     /// Passes the bytes that `accept` takes, and returns the next one.
     pub fn skip_while(&mut self, accept: impl Fn(u8) -> bool) -> Result<Option<u8>, InputError> {
         loop {
@@ -108,15 +114,6 @@ impl Cursor {
             }
         }
         self.peek()
-    }
-
-    /// Appends `byte` to the kept text, without moving.
-    pub fn keep(&mut self, byte: u8) {
-        self.kept.push(byte);
-    }
-
-    pub fn kept_len(&self) -> usize {
-        self.kept.len()
     }
 
     pub fn kept_text(&self) -> Result<&str, InputError> {

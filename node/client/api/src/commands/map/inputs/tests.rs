@@ -15,7 +15,15 @@ const LIMITS: Limits = Limits {
 };
 
 fn file(name: &str) -> InputFile {
-    InputFile { path: name.into(), format: None, delimiter: None }
+    InputFile { path: name.into(), format: None, delimiter: None, header: false, no_header: false, empty_rows: None }
+}
+
+/// Like [`read`], for a file's name and flags.
+fn read_with(arguments: &str, content: &str) -> Result<String, String> {
+    let command = <InputFile as clap::Args>::augment_args(clap::Command::new("map").no_binary_name(true));
+    let file: InputFile =
+        clap::FromArgMatches::from_arg_matches(&command.get_matches_from(arguments.split(' '))).unwrap();
+    Ok(chunks(&file, content.as_bytes(), LIMITS)?.pop().unwrap_or_default().1)
 }
 
 /// Each request's first index and array, or else `LINE: PROBLEM`.
@@ -46,8 +54,8 @@ fn every_spelling_of_a_table_gives_the_same_inputs() {
         "[\n  {\"id\": \"007\", \"name\": \"Zoë\"},\n  {\"id\": \"2\", \"name\": \"a,b\"}\n]\n",
         "{\"id\":\"007\",\"name\":\"Zoë\"} \n\n{\n  \"id\": \"2\",\n  \"name\": \"a,b\"\n}",
         "id,name\n007,Zoë\n2,\"a,b\"",
-        "id, name\n007, Zoë\n2, \"a,b\"\n",
-        "\nid;name;;\n007;Zoë;;\n;;;\n2;a,b\n\n",
+        "id, name\n007, Zoë\n2,\"a,b\"\n",
+        "\nid;name;;\n007;Zoë;;\n2;a,b\n;;;\n\n",
         "sep=:\nid:name\n007:Zoë\n2:a,b\n",
         "\"id\"\t\"name\"\n007\tZoë\n2\ta,b\n",
     ] {
@@ -67,7 +75,7 @@ fn values_arrive_as_they_were_written() {
         ("-", "12345678901234567890123\n1.10\nnull\n", "[12345678901234567890123,1.10,null]"),
         ("a.jsonl", "[1, 2]\n\"a \\\\\"\n", r#"[[1,2],"a \\"]"#),
         ("a.csv", "text\n 5\" disk \n\"\"\n", r#"[{"text":" 5\" disk "},{"text":""}]"#),
-        ("a.csv", ",a\n0,x\n", r#"[{"":"0","a":"x"}]"#),
+        ("a.csv", ",a\n0,X\n", r#"[{"":"0","a":"X"}]"#),
         ("a.tsv", "text\na, b\n", r#"[{"text":"a, b"}]"#),
         ("-", "", "[]"),
         ("-", " [ ] ", "[]"),
@@ -75,7 +83,7 @@ fn values_arrive_as_they_were_written() {
         assert_eq!(read(name, text).as_deref(), Ok(expected), "{text:?}");
     }
     let lines = InputFile { format: Some(Format::Text), ..file("-") };
-    assert_eq!(chunks(&lines, b"a, \"b\"\r\n\r\n1", LIMITS).unwrap()[0].1, r#"["a, \"b\"","1"]"#);
+    assert_eq!(chunks(&lines, b"a, \"b\"\r\n1", LIMITS).unwrap()[0].1, r#"["a, \"b\"","1"]"#);
 }
 
 #[test]
@@ -98,7 +106,9 @@ fn a_mistake_is_reported_with_its_line() {
         ("a.csv", "a,b\n1,2,3\n", "2: column 3 has no name"),
         ("a.csv", "Report\na;b\n1;2\n", "2: column 2 has no name"),
         ("a.csv", "a,b\n1,\"x\n2,y\n", "2: a quoted value lacks"),
-        ("a.csv", "a,b\n1,\"x\n2,\"y\"\n", "2: text follows a quoted value"),
+        ("a.csv", "a,b\n1,\"x\n2,\"y\"\n", "2: a quoted value lacks"),
+        ("a.csv", "a,b\r1,2\r3,\"x\"y\r", "3: a quoted value lacks"),
+        ("a.csv", "a, b\n1, \"x\"\n", "2: a space precedes a quoted value"),
         ("a.csv", "a,a\n1,2\n", "1: the header has two columns named 'a'"),
         ("a.csv", "a,b\n1,2\na,b\n", "3: the row repeats the header"),
     ] {
@@ -129,12 +139,65 @@ fn a_folder_is_refused_and_a_failed_result_gets_a_warning() {
 }
 
 #[test]
-fn empty_lines_between_texts_get_a_warning() {
-    let warnings = |text: &'static str| {
-        InputFile { format: Some(Format::Text), ..file("-") }.read(Box::new(text.as_bytes()), LIMITS).unwrap().1
-    };
-    assert_eq!(warnings("a\r\nb\r\n\r\n\r\nc\n\nd"), ["empty lines, such as line 3, are no inputs and get no results"]);
-    assert!(warnings("\na").len() == 1 && warnings("a\r\n \r\nb\n\n").is_empty());
+fn a_doubtful_header_is_refused_until_a_flag_decides() {
+    for text in [
+        "ada@example.com\ngrace@example.com\n",
+        "f81d4fae-7dec-11d0-a765-00a0c91e6bf6\n081d4fae-7dec-11d0-a765-00a0c91e6bf6\n",
+        "Ada,1815-12-10\nGrace,1906-12-09\n",
+        "Ada,London\nGrace Hopper,New York\n",
+        "a.png\n1.png\n",
+        "SKU-1\nSKU-2\n",
+        "Late, but good\nCheap, and it shows\n",
+        "Customers\nemail\nada@example.com\n",
+        "Our best customers\nada@example.com\n",
+        "a:b\n1:2\n",
+        "Ada\n",
+    ] {
+        let error = read("a.csv", text).unwrap_err();
+        assert!(error.starts_with("1: ") && error.contains("--no-header"), "{text:?}: {error}");
+        let count = |arguments| serde_json::from_str::<Vec<Value>>(&read_with(arguments, text).unwrap()).unwrap().len();
+        assert_eq!(count("- --no-header"), text.lines().count(), "{text:?}");
+    }
+    assert_eq!(read_with("- --header", "2024\n7\n").unwrap(), r#"[{"2024":"7"}]"#);
+    assert_eq!(read_with("- --no-header", "007\n8\n").unwrap(), r#"["007","8"]"#);
+    assert_eq!(read_with("- --no-header", "a;1\nb;\n").unwrap(), r#"[["a","1"],["b",""]]"#);
+    assert!(read_with("- --no-header", "a;1\nb;2;3\n").unwrap_err().starts_with("2: column 3 is missing"));
+    assert!(read_with("- --header --format text", "a\n").unwrap_err().contains("only CSV has a header"));
+    assert!(read("a.txt", "Late, but good\nok, Fine\n").unwrap_err().contains("the format is ambiguous"));
+    for text in ["name\nAda\n", "First Name\nAda\n", "x1,x2\n1,2\n", "video,second\nclip.mp4,0\n", "id,text\n"] {
+        assert!(read("a.csv", text).is_ok(), "{text:?}");
+    }
+}
+
+#[test]
+fn a_doubtful_delimiter_is_refused_until_a_flag_decides() {
+    for (name, text, expected) in [
+        ("a.tsv", "name;city\nAda;London\n", r#"[{"name":"Ada","city":"London"}]"#),
+        ("a.csv", "id;price, net\n1;2,50\n", r#"[{"id":"1","price, net":"2,50"}]"#),
+    ] {
+        let error = read(name, text).unwrap_err();
+        assert!(error.starts_with("1: the delimiter is ambiguous") && error.contains("--delimiter ';'"), "{error}");
+        assert_eq!(read_with(&format!("{name} --delimiter ;"), text).unwrap(), expected);
+    }
+}
+
+#[test]
+fn an_empty_row_shifts_no_result_unasked() {
+    for (arguments, text, line, kept, skipped) in [
+        ("- --format text", "a\r\n\r\nb\r\n\r\n", 2, r#"["a","","b"]"#, r#"["a","b"]"#),
+        ("- --no-header", "\na,b\n", 1, r#"[["",""],["a","b"]]"#, r#"[["a","b"]]"#),
+        (
+            "a.csv",
+            "\nid,n\n,\n\n1,2\n,\n",
+            3,
+            r#"[{"id":"","n":""},{"id":"","n":""},{"id":"1","n":"2"}]"#,
+            r#"[{"id":"1","n":"2"}]"#,
+        ),
+    ] {
+        assert!(read_with(arguments, text).unwrap_err().starts_with(&format!("{line}: the row is empty")), "{text:?}");
+        assert_eq!(read_with(&format!("{arguments} --empty-rows keep"), text).unwrap(), kept);
+        assert_eq!(read_with(&format!("{arguments} --empty-rows skip"), text).unwrap(), skipped);
+    }
 }
 
 #[test]
@@ -147,9 +210,9 @@ fn an_endless_input_is_refused() {
 
 #[test]
 fn inputs_and_line_numbers_continue_across_blocks() {
-    let text = format!("a,b\r\n{}", "é,\"x\"\"y\"\r\n".repeat(30_000));
+    let text = format!("id,b\r\n{}", "é,\"x\"\"y\"\r\n".repeat(30_000));
     let inputs: Vec<Value> = serde_json::from_str(&read("-", &text).unwrap()).unwrap();
-    assert_eq!(inputs, vec![json!({"a": "é", "b": "x\"y"}); 30_000]);
+    assert_eq!(inputs, vec![json!({"id": "é", "b": "x\"y"}); 30_000]);
     assert!(read("-", text + "1").unwrap_err().starts_with("30002: "));
 }
 
