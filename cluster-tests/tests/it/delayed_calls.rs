@@ -103,6 +103,20 @@ fn the_concurrency_limit_applies_when_a_call_is_due() {
 }
 
 #[test]
+fn routes_that_start_work_at_once_refuse_a_delay() {
+    let node = start("");
+    let api = node.api();
+    put(&api, "remind", json!(null), json!({}));
+    api.put("/triggers/t", &json!({})).expect(200);
+    for path in ["/actions/remind", "/triggers/t", "/maps", "/tasks"] {
+        for query in ["delay=30d", "at=2030-01-01T00:00:00Z", "delay="] {
+            let refusal = api.post(&format!("{path}?{query}"), &json!({})).expect(400);
+            assert!(refusal["error"].to_string().contains("delayed-calls"), "{path}?{query}: {refusal}");
+        }
+    }
+}
+
+#[test]
 fn keys_quotas_and_owners_are_checked() {
     let node = start("[delayed_calls]\nmax_count = 2\n");
     let api = Api::new(node.address(), &node.create_user("alice"));

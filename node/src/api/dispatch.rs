@@ -11,7 +11,7 @@ use super::{
         activations::{self, Part},
         fire, invoke, namespaces, packages, rules, triggers,
     },
-    request::{body::Body, error::ApiError, extract::Call, ordered_calls, roles},
+    request::{body::Body, delay, error::ApiError, extract::Call, ordered_calls, roles},
     transport::relay,
     whisp::{
         activation_search, activation_stats, active,
@@ -37,6 +37,9 @@ pub(super) async fn route(call: &Call, path: &[&str], body: &mut Body) -> Result
     };
     let (route, arguments) = NamespaceRoute::find(method, path).ok_or_else(ApiError::no_route)?;
     let access = roles::require_for(&call.access, route);
+    if access.is_ok() {
+        delay::refuse_elsewhere(call, route)?;
+    }
     // Every other route is boxed, which keeps the future of an invocation small.
     if route != NamespaceRoute::InvokeAction {
         access?;

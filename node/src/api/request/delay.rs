@@ -4,6 +4,7 @@ use protocol::delay::{LEVEL, MAX_DELAY_MS};
 use whisp_base::{clock, units::HumanDuration};
 use whisp_entities::auth::AdmittedInput;
 use whisp_invoke::{DelayedCalls, Invocation, InvocationError};
+use whisp_public_api::routes::NamespaceRoute;
 
 use super::{
     error::ApiError,
@@ -16,6 +17,31 @@ const UNCONFIRMED: &str = "The delayed call was not confirmed in time, and may s
     a request can be repeated safely.";
 /// A smaller number is far more likely a time in seconds than one before 1973.
 const MIN_UNIX_MS: u64 = 100_000_000_000;
+
+/// # Errors
+/// 400 if the request asks for a delay, and `route` would start its work at once.
+pub(crate) fn refuse_elsewhere(call: &Call, route: NamespaceRoute) -> Result<(), ApiError> {
+    use NamespaceRoute as R;
+    let starts_work = matches!(
+        route,
+        R::InvokeAction
+            | R::FireTrigger
+            | R::CreateMap
+            | R::StartMap
+            | R::RerunMap
+            | R::SubmitTask
+            | R::RetryActivation
+            | R::RedriveDeadLetter
+            | R::ControlSchedule
+    );
+    match call.query.names().find(|name| starts_work && matches!(*name, "delay" | "at")) {
+        Some(name) => Err(ApiError::bad_request(format!(
+            "This route starts its work at once, so it takes no parameter `{name}`. To call an action later, send \
+             the request to /namespaces/_/delayed-calls/ACTION."
+        ))),
+        None => Ok(()),
+    }
+}
 
 /// When a call is to start, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
