@@ -119,6 +119,28 @@ fn a_corrupt_archive_gets_the_runtimes_error_and_leaves_nothing() {
     assert_eq!(layers(&node), 0);
 }
 
+#[test]
+fn an_archive_beyond_the_limits_does_not_replace_a_version() {
+    let node = start(Options { config: "containers.max_code_size = '1MB'\n".to_owned(), ..Options::default() });
+    let api = node.api();
+    let working = || Zip::default().file("index.js", 0o644, "exports.main = () => ({works: true});");
+    let put = |zip: Zip| {
+        api.put("/actions/f?overwrite=true", &json!({"exec": {"kind": "nodejs:default", "code": zip.code()}}))
+    };
+    put(working()).expect(200);
+    let folders = "d/".repeat(98);
+    let crowded = (0..1000).fold(working(), |zip, number| zip.file(&format!("{number}/{folders}f"), 0o644, ""));
+    for (zip, limit) in [
+        (crowded, "100,000 entries"),
+        (working().file(&format!("a/b/{folders}f"), 0o644, ""), "100 directory levels"),
+        (working().file("zeros", 0o644, vec![0; 1 << 20]), "containers.max_code_size"),
+    ] {
+        let refusal = put(zip).expect(413);
+        assert!(refusal["error"].to_string().contains(limit), "{refusal}");
+    }
+    assert_eq!(result(&api.invoke_to_record("f", &json!({})))["works"], true);
+}
+
 const METADATA: &str = "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n";
 const TINY: &str = "def main(args):\n    return {'module': __file__}\n";
 

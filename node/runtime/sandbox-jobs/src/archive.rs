@@ -7,6 +7,7 @@
 //! | `archive/zip_reader.rs`, `archive/tar_reader.rs` | decode the entries of each format |
 //! | `archive/destination.rs` | creates files, directories and links within the limits |
 //! | `archive/listing.rs` | lists a directory of a zip in the node itself, for static files |
+//! | `archive/measure.rs` | compares an archive with the limits in the node itself, before it is stored |
 //! | `archive/failure.rs` | error messages, and whether the archive or the machine is at fault |
 //!
 //! Symbolic links are created with any target but never followed. Leading slashes are dropped, and the last of several
@@ -17,6 +18,8 @@ mod failure;
 mod input;
 #[doc(hidden)]
 pub mod listing;
+#[doc(hidden)]
+pub mod measure;
 mod tar_reader;
 mod zip_reader;
 

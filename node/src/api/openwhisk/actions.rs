@@ -5,14 +5,17 @@ use protocol::{
     ByteSize, EntityName, ErrorCode, FullyQualifiedName, RawJson,
     app::ingress::{ACCESS_ANNOTATION, AppAccess},
     entity::{
-        Entity,
+        Entity, ExecBody,
         action::{ActionContent, ActionDocument, ActionSettings, ActionSummary},
     },
     error::Malformed,
     json::Members,
     messages,
 };
-use whisp_containers::kinds::BUILTIN;
+use whisp_containers::{
+    kinds::BUILTIN,
+    runtime::archive::{Format, Limits, measure},
+};
 use whisp_entities::{
     Entities,
     actions::{ActionWithCode, ActionsHome, PutAction, build::as_text, large_files},
@@ -139,7 +142,8 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     entities.check_home(&call.caller.namespace, &name).await?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
     let decode = decoder(call, call.query.boolean("overwrite", false)).await?;
-    let (mut put, mut permit) = body.decode(decode).await?;
+    let (put, mut permit) = body.decode(decode).await?;
+    let mut put = check_archive(put, builds::max_code_size(call)).await?;
     let (delivery, if_match) = (versions::delivery(call)?, collections::if_match(call)?);
     if let Some(scope) = entities.needs_build(&name, &mut put, call.query.boolean("build", false)?).await? {
         return Box::pin(builds::put(call, name, put, scope, delivery, if_match, permit)).await;
@@ -155,6 +159,24 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     let written = entities.put_version(name, put, delivery, if_match).await?;
     call.state.prefetch(&written.action).await;
     shown(without_partial_code(written), false, permit).await
+}
+
+/// Returns `put`, unless its code is an archive that no node would unpack.
+async fn check_archive(put: PutAction, max_size: ByteSize) -> Result<PutAction, ApiError> {
+    fn archive(put: &PutAction) -> Option<&[u8]> {
+        let (ExecBody::Managed { code, .. } | ExecBody::Blackbox { code: Some(code), .. }) =
+            put.content.exec.as_ref()?
+        else {
+            return None;
+        };
+        Format::of(&code.bytes).map(|_| code.bytes.as_slice())
+    }
+    if archive(&put).is_none() {
+        return Ok(put);
+    }
+    let limits = Limits { bytes: max_size.bytes(), ..Limits::default() };
+    let checked = blocking(move || measure::check(archive(&put).unwrap_or_default(), limits).map(|()| put)).await?;
+    checked.map_err(|cause| ApiError::new(ErrorCode::TooLarge, format!("The code was not stored, because {cause}.")))
 }
 
 /// `DELETE …/actions/[{package}/]{name}`: 200 what it was · 400 in a binding · 403 · 404 · 409.

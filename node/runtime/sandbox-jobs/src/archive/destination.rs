@@ -54,6 +54,33 @@ struct Directory {
     listed: bool,
 }
 
+/// Splits `name`, resolving `.` and `..` and dropping leading slashes.
+pub(super) fn components(name: &[u8], max_depth: usize) -> Result<Vec<&[u8]>, Failure> {
+    if name.contains(&0) {
+        return Err(Failure::entry(name, "has a NUL byte in its name"));
+    }
+    if name.len() > MAX_PATH {
+        return Err(Failure::entry(name, format!("exceeds the limit of {MAX_PATH} bytes per path")));
+    }
+    let mut components = Vec::new();
+    for component in name.split(|byte| *byte == b'/') {
+        match component {
+            b"" | b"." => {}
+            b".." => {
+                components.pop().ok_or_else(|| Failure::Outside(quote(name)))?;
+            }
+            _ if component.len() > MAX_COMPONENT => {
+                return Err(Failure::entry(name, format!("exceeds the limit of {MAX_COMPONENT} bytes per name")));
+            }
+            _ => components.push(component),
+        }
+    }
+    if components.len() > max_depth {
+        return Err(Failure::Exceeds(Limit::Depth(max_depth)));
+    }
+    Ok(components)
+}
+
 impl Destination {
     pub fn open(folder: &Path, limits: Limits) -> Result<Self, Failure> {
         let root = fs::open(folder, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
@@ -67,7 +94,7 @@ impl Destination {
     }
 
     pub fn add_directory(&mut self, name: &[u8]) -> Result<(), Failure> {
-        let components = self.components(name)?;
+        let components = components(name, self.limits.depth)?;
         let index = self.ensure_directory(&components, name)?;
         // The directory was counted when it was created. Counting repeats keeps the number of entries bounded.
         if std::mem::replace(&mut self.directories[index].listed, true) { self.count_entry() } else { Ok(()) }
@@ -123,7 +150,7 @@ impl Destination {
 
     /// The path of the file or symbolic link `name`, if it exists below known directories.
     fn existing_file(&self, name: &[u8]) -> Option<Vec<u8>> {
-        let components = self.components(name).ok()?;
+        let components = components(name, self.limits.depth).ok()?;
         let (_, parents) = components.split_last()?;
         parents.iter().try_fold(0, |index: usize, parent| self.directories[index].children.get(*parent).copied())?;
         let path = components.join(&b'/');
@@ -132,38 +159,11 @@ impl Destination {
 
     /// Counts the file or link `name`, creates its parents and returns its path.
     fn prepare(&mut self, name: &[u8]) -> Result<Vec<u8>, Failure> {
-        let components = self.components(name)?;
+        let components = components(name, self.limits.depth)?;
         let (_, parents) = components.split_last().ok_or_else(|| Failure::entry(name, "has no file name"))?;
         self.ensure_directory(parents, name)?;
         self.count_entry()?;
         Ok(components.join(&b'/'))
-    }
-
-    /// Splits `name`, resolving `.` and `..` and dropping leading slashes.
-    fn components<'a>(&self, name: &'a [u8]) -> Result<Vec<&'a [u8]>, Failure> {
-        if name.contains(&0) {
-            return Err(Failure::entry(name, "has a NUL byte in its name"));
-        }
-        if name.len() > MAX_PATH {
-            return Err(Failure::entry(name, format!("exceeds the limit of {MAX_PATH} bytes per path")));
-        }
-        let mut components = Vec::new();
-        for component in name.split(|byte| *byte == b'/') {
-            match component {
-                b"" | b"." => {}
-                b".." => {
-                    components.pop().ok_or_else(|| Failure::Outside(quote(name)))?;
-                }
-                _ if component.len() > MAX_COMPONENT => {
-                    return Err(Failure::entry(name, format!("exceeds the limit of {MAX_COMPONENT} bytes per name")));
-                }
-                _ => components.push(component),
-            }
-        }
-        if components.len() > self.limits.depth {
-            return Err(Failure::Exceeds(Limit::Depth(self.limits.depth)));
-        }
-        Ok(components)
     }
 
     /// Creates and counts the missing directories of `components`, which entry `name` needs. Returns the last one's index.

@@ -56,19 +56,24 @@ pub fn normalize(path: &str) -> String {
     path.split('/').filter(|part| !matches!(*part, "" | ".")).collect::<Vec<_>>().join("/")
 }
 
-fn list_below<'a>(bytes: &'a [u8], directory: &str) -> Result<Option<Vec<ListedFile<'a>>>, Failure> {
+/// Loads the index of a zip outside a sandbox.
+pub(super) fn open(bytes: &[u8], max_entries: u64) -> Result<ZipArchive<Cursor<&[u8]>>, Failure> {
     // The `zip` crate loads the whole index, and no sandbox limits its memory here. Counting signatures also counts the
     // entries of uncompressed archives inside this one, hence the margin.
-    let max_entries = Limits::default().entries;
     let too_many = Failure::Exceeds(Limit::Entries(max_entries));
     if memmem::find_iter(bytes, b"PK\x01\x02").nth(2 * max_entries as usize).is_some() {
         return Err(too_many);
     }
-    let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(Failure::corrupt)?;
+    let archive = ZipArchive::new(Cursor::new(bytes)).map_err(Failure::corrupt)?;
     // The root directory may have an entry that does not count.
     if archive.len() as u64 > max_entries + 1 {
         return Err(too_many);
     }
+    Ok(archive)
+}
+
+fn list_below<'a>(bytes: &'a [u8], directory: &str) -> Result<Option<Vec<ListedFile<'a>>>, Failure> {
+    let mut archive = open(bytes, Limits::default().entries)?;
     let names = Names::of(&archive);
     let (mut files, mut exists, mut unclaimed) = (Vec::new(), directory.is_empty(), bytes.len());
     for index in 0..archive.len() {

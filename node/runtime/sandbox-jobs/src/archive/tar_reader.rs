@@ -19,7 +19,15 @@ const MAX_HEADERS: u64 = 128 << 10;
 const MAX_PADDING: u64 = 1 << 20;
 
 pub(super) fn extract(input: impl BufRead, destination: &mut Destination) -> Result<(), Failure> {
-    let max_bytes = destination.limits().bytes;
+    for_each_entry(input, destination.limits().bytes, |entry| add_entry(entry, destination))
+}
+
+/// `visit` must limit the contents, and read each to its end.
+pub(super) fn for_each_entry<R: BufRead>(
+    input: R,
+    max_bytes: u64,
+    mut visit: impl FnMut(&mut tar::Entry<'_, Budgeted<'_, Gzip<R>>>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let budget = Cell::new(0);
     let mut archive = tar::Archive::new(Budgeted { reader: Gzip(Some(GzDecoder::new(input))), budget: &budget });
     let mut entries = archive.entries().map_err(Failure::corrupt)?;
@@ -37,9 +45,8 @@ pub(super) fn extract(input: impl BufRead, destination: &mut Destination) -> Res
         if header_bytes > max_bytes.max(MAX_HEADERS) {
             return Err(Failure::Exceeds(Limit::Bytes(max_bytes)));
         }
-        // `destination` limits contents.
         budget.set(u64::MAX);
-        add_entry(&mut entry, destination)?;
+        visit(&mut entry)?;
     }
     // The gzip checksum follows the tar padding.
     io::copy(&mut archive.into_inner().reader.take(MAX_PADDING), &mut io::sink()).map_err(Failure::corrupt)?;
@@ -82,7 +89,7 @@ fn is_pax_sparse(entry: &mut tar::Entry<'_, impl Read>) -> bool {
 }
 
 /// Fails once `budget` bytes have been read.
-struct Budgeted<'a, R> {
+pub(super) struct Budgeted<'a, R> {
     reader: R,
     budget: &'a Cell<u64>,
 }
@@ -101,7 +108,7 @@ impl<R: Read> Read for Budgeted<'_, R> {
 
 /// Decodes concatenated gzip members. Unlike `MultiGzDecoder` it accepts trailing zeros, which the `tar` of macOS and
 /// the BSDs adds when it writes to a pipe.
-struct Gzip<R>(Option<GzDecoder<R>>);
+pub(super) struct Gzip<R>(Option<GzDecoder<R>>);
 
 impl<R: BufRead> Read for Gzip<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -304,6 +304,29 @@ fn each_directory_counts_once() {
 }
 
 #[test]
+fn measuring_and_unpacking_agree_on_the_limits() {
+    let content = [0; 200 << 10];
+    let zipped = zip(&[("./", 0, b""), ("a/b/c/file", 0o644, &content), ("a/b/", 0, b""), ("a/other", 0o644, b"")]);
+    let tarred = targz(&[
+        ("./", EntryType::Directory, "", b""),
+        ("a/b/c/file", EntryType::Regular, "", &content),
+        ("a/b/", EntryType::Directory, "", b""),
+        ("a/other", EntryType::Regular, "", b""),
+    ]);
+    let exact = Limits { bytes: 200 << 10, entries: 5, depth: 4 };
+    for archive in [zipped, tarred] {
+        assert_eq!(measure::check(&archive, exact), Ok(()));
+        unzip(archive.clone(), folder().path(), exact).unwrap();
+        for less in [Limits { bytes: 199 << 10, ..exact }, Limits { entries: 4, ..exact }, Limits { depth: 3, ..exact }]
+        {
+            let refusal = measure::check(&archive, less).unwrap_err();
+            assert!(refusal.starts_with(&rejection(&archive, less)), "{refusal}");
+        }
+    }
+    assert_eq!(measure::check(b"PK\x03\x04 and no more", exact), Ok(()));
+}
+
+#[test]
 fn a_zip64_index_with_too_many_entries_is_not_loaded() {
     let count = 5_000_000_u64.to_le_bytes();
     let record = [b"PK\x06\x06".as_slice(), &[0; 20], &count, &count, &[0; 16]].concat();
