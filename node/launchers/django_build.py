@@ -86,7 +86,7 @@ def load_settings(manage: Path) -> Any:
 
 def main(manage: Path, operation: str, public: str | None = None) -> None:
     if public:
-        # The app is deployed even if the rest fails, and needs its static directory then too.
+        # The app needs its static directory even if nothing is copied into it.
         (PROJECT / public).mkdir(exist_ok=True)
         (PROJECT / public / ".keep").touch()
     compile_packages(manage.parent)

@@ -77,12 +77,18 @@ fn a_hook_patches_a_package_of_the_virtual_environment_in_every_build() {
 }
 
 #[test]
-fn a_failed_hook_is_among_the_warnings_of_the_result() {
+fn a_failed_part_of_a_build_leaves_the_previous_version() {
     let site = Site::start("");
-    for (name, text) in [PROCFILE, ("serve.py", &server("sys", "1")), ("bin/post_compile", "exit 3")] {
-        site.user.write(&format!("shop/{name}"), text);
+    site.deploy("shop", &[PROCFILE, ("serve.py", &server("sys", "1"))]);
+    site.user.write("shop/serve.py", server("sys", "2"));
+    for (name, text, advice) in [
+        ("bin/post_compile", "exit 3", "bin/post_compile failed; correct it"),
+        ("frontend/package.json", r#"{"scripts": {"build": "exit 1"}}"#, "the front end was not built; --no-build"),
+    ] {
+        let file = site.user.write(&format!("shop/{name}"), text);
+        let finished = site.user.run(&["app", "deploy", "shop", "shop"]);
+        assert!(finished.code != 0 && finished.stderr.contains(advice), "{finished:#?}");
+        assert_eq!(site.page("shop", "/"), "1");
+        std::fs::remove_file(file).unwrap();
     }
-    let finished = site.user.run(&["app", "deploy", "shop", "shop", "--json"]);
-    let result: serde_json::Value = serde_json::from_str(&finished.stdout).unwrap();
-    assert!(result["warnings"].to_string().contains("bin/post_compile failed"), "{finished:#?}");
 }

@@ -44,3 +44,18 @@ pub const WARNING_PREFIX: &str = "whisp: warning: ";
 pub(crate) fn warn(message: &str) -> String {
     format!("echo {}", quote(&format!("{WARNING_PREFIX}{message}")))
 }
+
+/// A command that prints `advice` and fails the build.
+pub(crate) fn fail(advice: &str) -> String {
+    format!("{{ echo {}; exit 1; }}", quote(advice))
+}
+
+/// `command`, and `fallback` if that fails. The build's output shows only a command's first line.
+pub(crate) fn or_else(command: &str, fallback: &str) -> String {
+    format!("{command}\n[ $? = 0 ] || {fallback}")
+}
+
+/// `command`, whose failure ends the build with `advice`.
+pub(crate) fn or_fail(command: &str, advice: &str) -> String {
+    or_else(command, &fail(advice))
+}

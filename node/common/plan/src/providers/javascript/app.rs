@@ -136,6 +136,7 @@ impl AppPlanner<'_> {
         let mut installation =
             Installation::new(project, if needs_all { InstallScope::All } else { InstallScope::Production });
         installation.preparation = self.heroku_hook("heroku-prebuild");
+        installation.requires_prisma = !settings.no_build;
 
         // Only a zip file brings its packages to the node. Those in a user's folder are not uploaded.
         let has_packages = settings.app.is_some() && project.tree.is_dir("node_modules");

@@ -11,7 +11,7 @@ use super::{
     steps::{self, TOOLS_DIR},
 };
 use crate::{
-    BuildPlan, BuildStep, FileTree, IfUnmet, PlanRefusal, PlanSettings, StepOperation, VersionRange,
+    BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation,
     paths::{file_name, join, normalized, parent},
     shell,
 };
@@ -131,15 +131,10 @@ fn plan_part(project: &Project, host: &HostApp<'_>) -> Result<Option<BuildPlan>,
     if settings.build.is_some() {
         return Ok(Some(part));
     }
-    // Many such projects commit their built assets, and run without this build. So it reports a failure and goes on,
-    // which also keeps it out of the cached phase.
-    for need in part.toolchains.iter_mut().filter(|need| need.range == VersionRange::Any) {
-        need.if_unmet = IfUnmet::Skip;
-    }
     part.build.push(BuildStep::run(command, "package.json builds the front end"));
     for step in &mut part.build {
         if let StepOperation::Run { command, env, .. } = &mut step.operation {
-            *command = format!("{command} || {}", shell::warn("the front end was not built"));
+            *command = shell::or_fail(command, "the front end was not built; --no-build deploys its files as they are");
             env.extend(part.build_env.clone());
         }
     }

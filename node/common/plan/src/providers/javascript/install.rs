@@ -65,14 +65,17 @@ pub(super) struct Installation<'a> {
     pub scope: InstallScope,
     /// A command that precedes the installation.
     pub preparation: Option<BuildStep>,
+    /// Whether the build fails with Prisma's generator. Otherwise the project may bring its generated client.
+    pub requires_prisma: bool,
 }
 
 impl<'a> Installation<'a> {
     /// The scope is widened if the project's hooks may need development tools.
     pub fn new(project: &'a Project, scope: InstallScope) -> Self {
         let links_files = project.manager.kind == ManagerKind::Npm && !npmrc_enables(&project.tree, "install-links");
+        let own = project.packages().cloned().collect();
         let mut installation =
-            Self { project, own: project.packages().cloned().collect(), copied: Vec::new(), scope, preparation: None };
+            Self { project, own, copied: Vec::new(), scope, preparation: None, requires_prisma: false };
         let mut visited: BTreeSet<(String, bool)> =
             project.packages().map(|package| (package.dir.clone(), true)).collect();
         let mut waiting: Vec<_> = project.packages().flat_map(Package::local_dependencies).collect();
@@ -306,8 +309,7 @@ impl<'a> Installation<'a> {
         })
     }
 
-    /// Prisma's own installation script generates the client, but the cached phase has no schema. Like that script, this
-    /// step only reports a failure, because a project may bring its generated client.
+    /// Prisma's own installation script generates the client, but the cached phase has no schema.
     fn add_prisma(&self, calls: &[ProgramCall], plan: &mut BuildPlan) {
         let at_runtime: Vec<_> =
             plan.commands().flat_map(|command| scripts::calls(self.project, ".", command)).collect();
@@ -315,8 +317,11 @@ impl<'a> Installation<'a> {
             calls.iter().filter(|call| call.program == "prisma" && call.has("generate")).count()
         };
         for package in self.prisma_packages().filter(|_| count(calls) <= count(&at_runtime)) {
-            let report = shell::warn("the Prisma client was not generated");
-            let command = format!("npx --no-install prisma generate || {report}");
+            let (generate, failure) = ("npx --no-install prisma generate", "the Prisma client was not generated");
+            let command = match self.requires_prisma {
+                true => shell::or_fail(generate, &format!("{failure}; --no-build deploys a committed one")),
+                false => format!("{generate} || {}", shell::warn(failure)),
+            };
             plan.build.push(BuildStep::run_in(&package.dir, command, "the project has a Prisma schema"));
         }
     }

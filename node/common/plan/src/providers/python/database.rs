@@ -1,11 +1,16 @@
 //! Signs of SQLite, and the tables of apps other than Django's.
 
-use super::{dependencies::Dependencies, detection, django, hooks, modules::Module, project::Project, steps::or_warn};
+use super::{dependencies::Dependencies, detection, django, hooks, modules::Module, project::Project};
 use crate::{BuildPlan, BuildStep, PlanSettings, paths::has_extension, shell};
 
 /// Parts of the names of the packages that connect to SQL servers.
 const DRIVERS: [&str; 10] =
     ["psycopg", "asyncpg", "pg8000", "mysql", "asyncmy", "mariadb", "odbc", "mssql", "oracle", "libsql"];
+
+pub(super) const NO_TABLES: &str = "the tables of the SQLite database were not created";
+/// For a failed step that loads the app.
+pub(super) const REMEDY: &str =
+    "if the app reads a secret, name it with --build-secret, or skip this step with --no-build";
 
 pub(super) fn sqlite_sign(modules: &[Module]) -> Option<String> {
     let named = pattern!(
@@ -47,8 +52,10 @@ pub(super) fn prepare(
     match creation.filter(|_| can_run) {
         Some(command) => {
             // Importing an app may start threads that never end.
+            let on_timeout = shell::warn("the creation of the SQLite tables was stopped after 60 s");
+            let on_failure = shell::fail(&format!("{NO_TABLES}; {REMEDY}"));
             let command =
-                or_warn(&format!("timeout 60 {command}"), "the tables of the SQLite database were not created");
+                format!("timeout 60 {command}\ncase $? in 0) ;; 124) {on_timeout} ;; *) {on_failure} ;; esac");
             plan.build.push(BuildStep::run_in(&project.dir, command, "an SQLite database is a file of the version"));
         }
         None if project.commands.contains(" upgrade") => {}

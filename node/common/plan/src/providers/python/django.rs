@@ -2,7 +2,7 @@
 
 use protocol::app::{Form, StaticFiles};
 
-use super::{database, hooks, modules::Module, project::Project, steps::or_warn};
+use super::{database, hooks, modules::Module, project::Project};
 use crate::{
     BuildPlan, BuildStep, PlanSettings,
     paths::{file_name, parent},
@@ -25,16 +25,19 @@ pub(super) fn generator_version(project: &Project<'_>) -> Option<String> {
 
 pub(super) fn prepare(project: &Project<'_>, settings: &PlanSettings, plan: &mut BuildPlan) {
     let Some(manage) = manage_script(project) else { return };
-    let step = |operation: &str, warning: &str, reason: &str| {
+    let step = |operation: &str, failure: &str, reason: &str| {
         let command = format!("python $WHISP_LAUNCHERS/django_build.py manage.py {operation}");
-        BuildStep::run_in(parent(&manage.path), or_warn(&command, warning), reason)
+        BuildStep::run_in(
+            parent(&manage.path),
+            shell::or_fail(&command, &format!("{failure}; {}", database::REMEDY)),
+            reason,
+        )
     };
     let mentions = |text: &str| project.modules.iter().any(|module| module.mentions(text));
     let is_enabled = hooks::are_enabled(project, settings);
 
     if is_enabled && database::sqlite_sign(&project.modules).is_some() {
-        let warning = "the tables of the SQLite database were not created; see the error above";
-        plan.build.push(step("sqlite", warning, "an SQLite database is a file of the version"));
+        plan.build.push(step("sqlite", database::NO_TABLES, "an SQLite database is a file of the version"));
     }
     // Django serves static files only in its development server. A node takes the client's word on who does.
     let collects = is_enabled && mentions("django.contrib.staticfiles");
@@ -46,8 +49,7 @@ pub(super) fn prepare(project: &Project<'_>, settings: &PlanSettings, plan: &mut
     let is_public = plan.static_files().is_some_and(|files| files.dir == PUBLIC);
     if collects || is_public {
         let operation = if is_public { format!("static {PUBLIC}") } else { "static".to_owned() };
-        let warning = "collectstatic failed, so static files may be missing; if the settings read a secret, name it with --build-secret";
-        plan.build.push(step(&operation, warning, "Django collects its static files for production"));
+        plan.build.push(step(&operation, "collectstatic failed", "Django collects its static files for production"));
         plan.build_command = Some(format!("python {} collectstatic", shell::quote(&manage.path)));
     }
 

@@ -1,7 +1,7 @@
 //! The project's own build: `--build`, or else the hooks of Heroku's Python buildpack.
 
-use super::{project::Project, steps::or_warn};
-use crate::{BuildPlan, BuildStep, PlanSettings};
+use super::project::Project;
+use crate::{BuildPlan, BuildStep, PlanSettings, shell};
 
 const BEFORE: &str = "bin/pre_compile";
 const AFTER: &str = "bin/post_compile";
@@ -40,10 +40,9 @@ pub(super) fn finish(project: &Project<'_>, settings: &PlanSettings, plan: &mut 
     plan.warnings.extend(replaced.map(|name| format!("{name} is not run, because a build command is given")));
 }
 
-/// Projects with hooks that work only on Heroku have always deployed, so a failure is a warning.
 fn hook(project: &Project<'_>, settings: &PlanSettings, name: &str) -> Option<BuildStep> {
-    let command =
-        or_warn(&format!("chmod +x {name} && {name}"), &format!("{name} failed; the build continues without it"));
+    let advice = format!("{name} failed; correct it, or list it in .whispignore to deploy without it");
+    let command = shell::or_fail(&format!("chmod +x {name} && {name}"), &advice);
     let step = BuildStep::run_in(&project.dir, command, format!("the project has {name}"));
     (project.has(name) && are_enabled(project, settings)).then_some(step)
 }

@@ -1,5 +1,6 @@
 //! The commands of Python plans. `launchers/python_install.py` has the operations.
 
+pub(super) use crate::shell::or_else;
 use crate::{BuildStep, StepOperation, shell};
 
 pub(super) const ENVIRONMENT: &str = ".whisp-venv";
@@ -11,14 +12,9 @@ pub(super) fn installer(arguments: &str) -> String {
     format!("python $WHISP_LAUNCHERS/python_install.py {}", arguments.trim_end())
 }
 
-/// `command`, whose failure only prints `warning`. The build's output shows a command's first line.
+/// `command`, whose failure only prints `warning`.
 pub(super) fn or_warn(command: &str, warning: &str) -> String {
     or_else(command, &shell::warn(warning))
-}
-
-/// `command`, and `fallback` if that fails.
-pub(super) fn or_else(command: &str, fallback: &str) -> String {
-    format!("{command}\n[ $? = 0 ] || {fallback}")
 }
 
 /// Writes a requirements file that commands find as `$VIRTUAL_ENV/NAME`.
