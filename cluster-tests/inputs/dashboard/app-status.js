@@ -54,7 +54,7 @@ require('./harness').run(async (tools) => {
   await submit();
   assert.deepEqual(await newestRollout(), ['0.0.5', 'rollback', 'succeeded']);
 
-  await api('PUT', 'secrets/PASSWORD', { value: 'hunter22' });
+  await api('PUT', 'secrets/PASSWORD?force=true', { value: 'hunter22' });
   assert.equal(await visit('/'), 502);
   await open('/apps');
   await page.getByText('shop is down: its server does not start.').waitFor();
@@ -66,7 +66,7 @@ require('./harness').run(async (tools) => {
   }
   await reviewAll('app-down');
 
-  await api('PUT', 'secrets/PASSWORD', { value: 'correct' });
+  await api('PUT', 'secrets/PASSWORD?force=true', { value: 'correct' });
   await press('Restart');
   await submit();
   await page.locator('header').getByText('up', { exact: true }).waitFor();

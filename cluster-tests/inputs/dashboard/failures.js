@@ -41,7 +41,7 @@ require('./harness').run(async (tools) => {
   await page.getByText('schedule.report of shop failed').waitFor();
   await api('PUT', 'rollouts/shop', { operation: 'env', set: { BROKEN: 'yes' } });
   await rollout('shop', 'failed');
-  await api('PUT', 'secrets/PASSWORD', { value: 'hunter22' });
+  await api('PUT', 'secrets/PASSWORD?force=true', { value: 'hunter22' });
   assert.equal(await visit('/cart/7?token=private'), 502);
   await tab('Records');
   await hasRow('Activations', /^GET \/cart\/7,HTTP 502,/m);

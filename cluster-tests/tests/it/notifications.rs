@@ -159,7 +159,9 @@ fn rollouts_apps_workers_and_feeds_report_their_failure_and_recovery() {
     let node = TestNode::start(program(), Options { backend: "process", ..options("") });
     let api = node.api();
     let receiver = add_receiver(&api);
-    let set = |name: &str, value: &str| api.put(&format!("/secrets/{name}"), &json!({ "value": value })).expect(200);
+    let set = |name: &str, value: &str| {
+        api.put(&format!("/secrets/{name}?force=true"), &json!({ "value": value })).expect(200)
+    };
     let roll_out = |check: &str| {
         let server = "require('http').createServer((_, response) => response.end()).listen(process.env.PORT)";
         let settings = json!({ "form": "server", "command": format!("{check} && node app.js") });

@@ -28,7 +28,7 @@ pub fn fragile_app() -> Value {
 }
 
 pub fn set_password(api: &Api, value: &str) {
-    api.put("/secrets/PASSWORD", &json!({ "value": value })).expect(200);
+    api.put("/secrets/PASSWORD?force=true", &json!({ "value": value })).expect(200);
 }
 
 /// Waits until the status of `shop` has the members of `expected`, and returns it.

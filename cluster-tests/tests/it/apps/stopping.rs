@@ -126,7 +126,7 @@ mod slow {
     #[test]
     fn servers_stop_after_a_rotation_an_aborted_canary_and_the_deletion_of_their_user() {
         let (node, api, visitor) = start(options());
-        let set_secret = |value: &str| api.put("/secrets/TOKEN", &json!({ "value": value })).expect(200);
+        let set_secret = |value: &str| api.put("/secrets/TOKEN?force=true", &json!({ "value": value })).expect(200);
         set_secret("the first value");
         deploy(&api, "shop", &annotated(app("one", 0), "whisp-secrets", json!(["TOKEN"])));
         set_secret("the second value");

@@ -115,7 +115,7 @@ impl<'a> Driver<'a> {
                 api.put(SCHEDULE, &json!({ "command": command, "cron": "* * * * * *" }))
             }
             Operation::Unschedule => api.delete(SCHEDULE),
-            Operation::RotateSecret => api.put("/secrets/TOKEN", &json!({ "value": index.to_string() })),
+            Operation::RotateSecret => api.put("/secrets/TOKEN?force=true", &json!({ "value": index.to_string() })),
             Operation::Crash => {
                 self.node.kill();
                 let mut journal = fs::File::options().append(true).open(self.path(JOURNAL)).expect("the journal");

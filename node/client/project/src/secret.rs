@@ -31,7 +31,7 @@ const MAX_VALUE_BYTES: usize = 16 << 10;
 pub enum SecretCommand {
     /// Create or replace a secret, with the value from standard input or a prompt
     #[command(
-        after_help = "Examples:\n  whisp secret set DB_PASSWORD\n  whisp secret set TLS_KEY < key.pem\n  whisp secret set DATABASE_URL --check"
+        after_help = "Examples:\n  whisp secret set DB_PASSWORD\n  whisp secret set TLS_KEY < key.pem\n  whisp secret set DATABASE_URL --force"
     )]
     Set {
         /// Its name, which is also that of its environment variable
@@ -119,8 +119,10 @@ fn report(connection: &Connection, secret: &Received<SecretInfo>, verb: &str, na
     if connection.json { output::json(secret) } else { output::ok(format_args!("{verb} secret {}", bold(name))) }
 }
 
+/// The host need not try the apps, because [`CheckFlags::approve`] has decided for all of the command's values together.
 fn set(client: &Client, name: &str, value: &str) -> Result<Received<SecretInfo>, Error> {
-    let stored = client.put(&secrets::route().join(name), &SecretValue { value: value.to_owned() });
+    let route = secrets::route().join(name).query("force", true);
+    let stored = client.put(&route, &SecretValue { value: value.to_owned() });
     stored.map_err(|error| error.context(format!("Unable to set secret {name}")))?.json()
 }
 

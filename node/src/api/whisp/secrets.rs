@@ -1,9 +1,9 @@
 //! `…/secrets`: a namespace's secrets. No route returns a value. Not in OpenWhisk.
 
 use actix_web::HttpResponse;
-use protocol::{ByteSize, EntityName};
-use whisp_entities::secrets::{MAX_VALUE_BYTES, SecretName};
-use whisp_public_api::bodies::team::SecretValue;
+use protocol::{ByteSize, EntityName, ErrorCode};
+use whisp_entities::secrets::{MAX_VALUE_BYTES, ProposedVariables, SecretName};
+use whisp_public_api::bodies::{apps::TrialOutcome, team::SecretValue};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
@@ -16,14 +16,32 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     Ok(respond::ok(&call.state.entities.secrets(namespace).await?))
 }
 
-/// `PUT /{name} {"value"}`: 200 · 400 invalid, too many, or below feature level 3 · 403 · 413.
+/// `PUT /{name}?force= {"value"}`: 200 · 400 invalid, too many, or below feature level 3 · 403 · 409 an app does not
+/// start with it · 413.
 pub async fn put(call: &Call, namespace: EntityName, name: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    let name = own(call, &namespace, name)?;
+    let (secret, force) = (own(call, &namespace, name)?, call.query.boolean("force", false)?);
     let body = body.json(&namespace, MAX_BODY).await?;
     // The parser's own message may quote the value.
     let SecretValue { value } =
         serde_json::from_str(body.text()?).map_err(|_| ApiError::malformed(r#"send {"value": "TEXT"}"#))?;
-    Ok(respond::ok(&call.state.entities.set_secret(namespace, name, &value).await?))
+    if !force {
+        check_apps_start(call, &namespace, name, &value).await?;
+    }
+    Ok(respond::ok(&call.state.entities.set_secret(namespace, secret, &value).await?))
+}
+
+/// An app that cannot be tried, as on a full cluster, is no obstacle: a leaked value must be replaceable then too.
+async fn check_apps_start(call: &Call, namespace: &EntityName, name: &str, value: &str) -> Result<(), ApiError> {
+    let Ok(services) = call.state.services() else { return Ok(()) };
+    let variables = ProposedVariables::new([(name.to_owned(), value.to_owned())].into(), None)?;
+    let apps = services.apps.apps.trials().check_variables(namespace.clone(), &[], &variables).await?;
+    let Some(app) = apps.into_iter().find(|app| app.outcome == TrialOutcome::Failed) else { return Ok(()) };
+    let text = format!(
+        "The app {} does not start with the new value, so the secret was not changed; force=true stores it anyway. {}",
+        app.name,
+        app.cause.unwrap_or_default()
+    );
+    Err(ApiError::new(ErrorCode::Conflict, text))
 }
 
 /// `DELETE /{name}?force=`: 200 · 400 · 403 · 404 · 409 in use.

@@ -33,7 +33,7 @@ fn a_real_worker_is_never_paused_and_finishes_after_a_rotation_and_a_shutdown() 
     scale(&api, 1).expect(200);
     assert_eq!(wait_for_lines(&api, "tick", 20)[0]["process"], "worker.1");
 
-    api.put("/secrets/TOKEN", &json!({ "value": "123456789" })).expect(200);
+    api.put("/secrets/TOKEN?force=true", &json!({ "value": "123456789" })).expect(200);
     wait_for_lines(&api, "finished 8", 1);
     wait_for_lines(&api, "started 9", 1);
 

@@ -74,16 +74,19 @@ fn a_secret_is_tried_before_it_is_stored() {
     let before = state();
 
     assert_eq!(set("second", &[]), accepted);
-    let (is_set, said) = set("breaks-server", &["--check"]);
+    let (is_set, said) = set("breaks-server", &[]);
     assert!(!is_set && said.contains("app shop does not start") && said.contains("cannot reach ***"), "{said}");
+    assert!(said.contains("--force"), "{said}");
+    let refusal = api.put("/secrets/DB", &json!({ "value": "breaks-server" })).expect(409).to_string();
+    assert!(refusal.contains("The app shop does not start") && !refusal.contains("breaks-server"), "{refusal}");
     user.write(".env", "DB=breaks-worker\nOTHER=1\n");
-    let refused = user.run(&["secret", "import", ".env", "--check"]);
+    let refused = user.run(&["secret", "import", ".env"]);
     assert!(refused.code == 1 && refused.stderr.contains("The worker `worker` exited"), "{refused:#?}");
     assert_eq!(api.get("/secrets").expect(200).as_array().unwrap().len(), 1);
     assert_eq!(state(), before);
     assert_eq!(wait_until_settled(&api, "shop", 1)["health"], "up");
 
-    let (is_set, said) = set("breaks-server", &[]);
+    let (is_set, said) = set("breaks-server", &["--force"]);
     assert!(is_set && said.contains("warning: app shop does not start"), "{said}");
     assert_eq!(visitor.get("/").status(), 502);
 }

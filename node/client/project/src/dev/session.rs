@@ -177,7 +177,9 @@ impl<T: Target> Session<T> {
     fn import_secrets(&mut self, values: BTreeMap<String, String>) -> Result<(), Error> {
         for (name, value) in values {
             if self.imported_secrets.get(&name) != Some(&value) {
-                let stored = self.host.client.put(&secrets::route().join(&name), &json!({ "value": value }));
+                // The file keeps the values, and the running version may predate the code that they are meant for.
+                let route = secrets::route().join(&name).query("force", true);
+                let stored = self.host.client.put(&route, &json!({ "value": value }));
                 stored.map_err(|error| error.context(format_args!("cannot set the secret {name} from .env")))?;
                 output::line(&format!("set secret {name} from .env"))?;
                 self.secrets.insert(name.clone());

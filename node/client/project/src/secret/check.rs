@@ -16,9 +16,12 @@ const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
 pub struct CheckFlags {
-    /// Refuse a value unless all apps that use it start with it; by default, ask on a terminal and warn elsewhere
+    /// Also refuse a value if an app that uses it cannot be tried
     #[arg(long)]
     check: bool,
+    /// Store a value even if an app does not start with it
+    #[arg(long, conflicts_with = "check")]
+    force: bool,
     /// Do not try the apps first
     #[arg(long, conflicts_with = "check")]
     no_check: bool,
@@ -30,13 +33,14 @@ impl CheckFlags {
         if self.no_check {
             return Ok(());
         }
-        match request(client, values) {
+        let breaks_app = match request(client, values) {
             Ok(AppTrials { mut apps }) => {
                 apps.retain(|app| app.outcome != TrialOutcome::Passed);
                 if apps.is_empty() {
                     return Ok(());
                 }
                 apps.iter().for_each(warn_of);
+                apps.iter().any(|app| app.outcome == TrialOutcome::Failed)
             }
             Err(error) => match (error.status(), self.check) {
                 (Some(404 | 405), true) => {
@@ -45,13 +49,16 @@ impl CheckFlags {
                 (_, true) => return Err(error.context("Unable to try the apps, so no secret was changed")),
                 // The host has no checks, or will refuse the secret for the same reason.
                 (Some(400..=405), false) => return Ok(()),
-                (_, false) => output::warning(format_args!("cannot try the apps with the new value: {error}")),
+                (_, false) => {
+                    output::warning(format_args!("cannot try the apps with the new value: {error}"));
+                    false
+                }
             },
+        };
+        if self.force || !self.check && ask()?.unwrap_or(!breaks_app) {
+            return Ok(());
         }
-        if self.check || is_declined()? {
-            return Err(Error::Failed("No secret was changed. To skip the check, use --no-check".to_owned()));
-        }
-        Ok(())
+        Err(Error::Failed("No secret was changed. To store the value anyway, use --force".to_owned()))
     }
 }
 
@@ -77,11 +84,11 @@ fn request(client: &Client, values: &BTreeMap<&str, &str>) -> Result<AppTrials, 
     client.post(&route, &AppTrialRequest { secrets, ..AppTrialRequest::default() })?.json()
 }
 
-/// Asks only on a terminal.
-fn is_declined() -> Result<bool, Error> {
+/// Whether the user wants to store the value. `None` without a terminal.
+fn ask() -> Result<Option<bool>, Error> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(false);
+        return Ok(None);
     }
     let consent = confirm::ask("Store it anyway? The previous value cannot be restored.");
-    Ok(!consent.map_err(|error| Error::Failed(format!("Unable to read the answer: {error}")))?)
+    consent.map(Some).map_err(|error| Error::Failed(format!("Unable to read the answer: {error}")))
 }

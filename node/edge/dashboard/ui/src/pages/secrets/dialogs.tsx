@@ -14,11 +14,16 @@ function nameProblem(name: string): string | undefined {
 export function SetSecret({ existing, onClose }: { existing?: string; onClose: () => void }) {
   const [typed, setTyped] = useState('');
   const [value, setValue] = useState('');
+  const [breaksApp, setBreaksApp] = useState(false);
+  const [force, setForce] = useState(false);
   const name = existing ?? typed.trim();
   async function save() {
     const others = existing ? [] : await request<Secret[]>('GET', apiPath('secrets'));
     if (others.some((other) => other.name === name)) throw new Error(`${name} exists. Replace its value instead.`);
-    await request('PUT', apiPath('secrets', name), { body: { value } });
+    await request('PUT', apiPath('secrets', name), { query: { force }, body: { value } }).catch((error: unknown) => {
+      if (hasStatus(error, 409)) setBreaksApp(true);
+      throw error;
+    });
     toast(`Saved ${name}`);
   }
   const spaces = value === value.trim() ? '' : ' It begins or ends with a space or line break, which is kept.';
@@ -51,6 +56,7 @@ export function SetSecret({ existing, onClose }: { existing?: string; onClose: (
         validate={(text) => (text ? undefined : 'Enter a value.')}
         autoFocus={Boolean(existing)}
       />
+      {breaksApp && <Switch label="Force, even though an app does not start" value={force} onChange={setForce} />}
     </FormDialog>
   );
 }
