@@ -10,7 +10,7 @@ mod pattern;
 #[doc(hidden)]
 pub use self::{
     app_schedule::{AppSchedule, DeclaredSchedules, MAX_SCHEDULES_PER_APP, ScheduleSettings, check_cron},
-    pattern::{CronDialect, Pattern, expand, has_seconds, month_warning, time_zone},
+    pattern::{CronDialect, Pattern, expand, has_seconds, known_time_zone, month_warning, time_zone},
 };
 
 /// The start of a user's `text`, for a message.

@@ -49,11 +49,7 @@ pub struct Pattern {
 impl Pattern {
     /// Fails with the cause and remedy if `text` is invalid or matches no date. A macro must be [expanded](expand).
     pub fn compile(text: &str, dialect: CronDialect, timezone: Option<&str>) -> Result<Self, String> {
-        let zone = time_zone(timezone).ok_or_else(|| {
-            let name = shorten(timezone.unwrap_or_default());
-            format!("Invalid timezone. Use an IANA name such as Europe/Berlin, not '{name}'")
-        })?;
-        Self::parse(text, dialect, zone)
+        Self::parse(text, dialect, known_time_zone(timezone)?)
             .map_err(|cause| format!("cron pattern '{}' is not valid: {cause}", shorten(text)))
     }
 
@@ -104,6 +100,13 @@ pub fn time_zone(name: Option<&str>) -> Option<TimeZone> {
         None => Some(TimeZone::UTC),
         Some(name) => TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown()),
     }
+}
+
+/// Like [`time_zone`], and fails with the remedy.
+pub fn known_time_zone(name: Option<&str>) -> Result<TimeZone, String> {
+    time_zone(name).ok_or_else(|| {
+        format!("Invalid timezone. Use an IANA name such as Europe/Berlin, not '{}'", shorten(name.unwrap_or_default()))
+    })
 }
 
 /// The pattern that a macro such as `@daily` stands for.

@@ -104,7 +104,9 @@ impl Exporter<'_> {
     fn feed_inputs(&mut self, owner: &str, mut running: RunningFeed) -> Mapping {
         // A feed refuses a start in the past, and an interval without one reports 30 s after its creation.
         let earliest = Timestamp::now().as_second() + 60;
-        if running.inputs.get("startDate").and_then(date).is_some_and(|start| start.as_second() < earliest) {
+        let zone = whisp_cron::time_zone(running.inputs.get("timezone").and_then(Value::as_str));
+        let start = running.inputs.get("startDate").and_then(|start| date(start, zone.unwrap_or(TimeZone::UTC)));
+        if start.is_some_and(|start| start.as_second() < earliest) {
             running.inputs.remove("startDate");
             self.warnings
                 .push(format!("{owner}: startDate is not in the future and was left out, so the schedule starts anew"));
@@ -163,8 +165,8 @@ impl Exporter<'_> {
 }
 
 /// A date in one of the forms that alarms accept.
-fn date(value: &Value) -> Option<Timestamp> {
+fn date(value: &Value, zone: TimeZone) -> Option<Timestamp> {
     let Some(text) = value.as_str() else { return Timestamp::from_millisecond(value.as_i64()?).ok() };
-    let zoned = || rfc2822::parse(text).or_else(|_| text.parse::<DateTime>()?.to_zoned_datetime(TimeZone::UTC));
+    let zoned = || rfc2822::parse(text).or_else(|_| text.parse::<DateTime>()?.to_zoned_datetime(zone));
     text.parse().or_else(|_| zoned().map(|zoned| zoned.timestamp())).ok()
 }

@@ -14,7 +14,7 @@ pub const ALARM: &[Parameter] = &[
         "[second] minute hour day month weekday; months are 0-11 or jan-dec. Or a macro such as @daily",
     ),
     Parameter::optional("cronDialect", "openwhisk (default), or standard for months 1-12 and Sunday as 0 or 7"),
-    Parameter::optional("timezone", "An IANA time zone; the default is UTC"),
+    TIMEZONE,
     PAYLOAD,
     TIME,
     START,
@@ -24,14 +24,16 @@ pub const ALARM: &[Parameter] = &[
     Parameter::optional("strict", "Has no effect, because fires are never delayed to spread load"),
 ];
 pub const INTERVAL: &[Parameter] =
-    &[Parameter::required("minutes", "The interval in whole minutes"), PAYLOAD, TIME, START, STOP];
+    &[Parameter::required("minutes", "The interval in whole minutes"), TIMEZONE, PAYLOAD, TIME, START, STOP];
 pub const ONCE: &[Parameter] = &[
     Parameter::required("date", "ISO 8601 or milliseconds since 1970"),
+    TIMEZONE,
     PAYLOAD,
     TIME,
     Parameter::optional("deleteAfterFire", "false, true to delete the trigger, or rules to delete its rules too"),
 ];
 
+const TIMEZONE: Parameter = Parameter::optional("timezone", "An IANA time zone; the default is UTC");
 const PAYLOAD: Parameter = Parameter::optional("trigger_payload", "The object that the trigger is fired with");
 const TIME: Parameter =
     Parameter::optional("includeTime", "true adds the planned time to the payload, as scheduledTime");

@@ -87,9 +87,10 @@ impl Source for Alarms {
             (INCLUDE_TIME, feed.config[INCLUDE_TIME].clone()),
         ];
         if let Ok(timing) = timing_of(&feed.config) {
+            let zone = timing.kind.zone();
             members.push(("strict", json!(timing.strict)));
-            members.push(("startDate", json!(timing.start.map(|date| date.given))));
-            members.push(("stopDate", json!(timing.stop.map(|date| date.given))));
+            members.push(("startDate", json!(timing.start.map(|date| date.into_parameter(&zone)))));
+            members.push(("stopDate", json!(timing.stop.map(|date| date.into_parameter(&zone)))));
             members.extend(match timing.kind {
                 Kind::Cron { pattern, shorthand, dialect, timezone, max_fires } => {
                     vec![
@@ -99,8 +100,14 @@ impl Source for Alarms {
                         ("maxTriggers", json!(max_fires)),
                     ]
                 }
-                Kind::Interval { minutes } => vec![("minutes", json!(minutes))],
-                Kind::Once { date, delete } => vec![("date", date.given), ("deleteAfterFire", json!(delete))],
+                Kind::Interval { minutes, timezone } => {
+                    vec![("minutes", json!(minutes)), ("timezone", json!(timezone))]
+                }
+                Kind::Once { date, delete, timezone } => vec![
+                    ("date", date.into_parameter(&zone)),
+                    ("deleteAfterFire", json!(delete)),
+                    ("timezone", json!(timezone)),
+                ],
             });
         }
         members.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name.into(), value)).collect()
@@ -109,9 +116,8 @@ impl Source for Alarms {
     fn created(&self, feed: &Feed, _public_url: &str) -> Parameters {
         let Ok(timing) = timing_of(&feed.config) else { return Parameters::new() };
         let Ok(ticks) = Ticks::of(&timing) else { return Parameters::new() };
-        let (mut zone, mut warnings) = (TimeZone::UTC, Vec::new());
-        if let Kind::Cron { pattern, dialect, timezone, .. } = &timing.kind {
-            zone = whisp_cron::time_zone(timezone.as_deref()).unwrap_or(zone);
+        let (zone, mut warnings) = (timing.kind.zone(), Vec::new());
+        if let Kind::Cron { pattern, dialect, .. } = &timing.kind {
             warnings.extend(whisp_cron::month_warning(pattern).filter(|_| dialect.is_none()));
         }
         let limit = self.max_fires(&feed.config).and_then(|limit| usize::try_from(limit).ok());

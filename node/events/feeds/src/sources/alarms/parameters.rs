@@ -1,5 +1,6 @@
 //! Validates CREATE and UPDATE, with OpenWhisk's messages and in its order.
 
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use whisp_cron::{CronDialect, shorten};
 
@@ -18,8 +19,11 @@ const MAX_MINUTES: u64 = 5_256_000;
 /// With the timing that it `replaces`, an interval keeps its rhythm, the start may have passed, and so may another date that
 /// is unchanged.
 pub(super) fn create(request: &Request<'_>, replaces: Option<&Timing>) -> Result<Timing, Invalid> {
-    let unchanged =
-        |value: &Value, date: Option<&Date>| Date::parse(value).filter(|new| date.is_some_and(|it| it.ms == new.ms));
+    let timezone = given(request, "timezone").map(text);
+    let zone = &zone_named(timezone.as_deref())?;
+    let unchanged = |value: &Value, date: Option<&Date>| {
+        Date::parse_again(value, zone, date).filter(|new| date.is_some_and(|it| it.ms == new.ms))
+    };
     let required = |name, feed| {
         given(request, name).ok_or_else(|| Invalid(format!("{feed} trigger feed is missing the {name} parameter")))
     };
@@ -30,20 +34,20 @@ pub(super) fn create(request: &Request<'_>, replaces: Option<&Timing>) -> Result
             let kept = replaces.and_then(|old| {
                 if let Kind::Once { date, .. } = &old.kind { unchanged(value, Some(date)) } else { None }
             });
-            let date = kept.map_or_else(|| future_date(request, "date", value), Ok)?;
+            let date = kept.map_or_else(|| future_date(request, "date", value, zone, None), Ok)?;
             let delete = given(request, "deleteAfterFire").map(delete_after_fire).transpose()?;
-            return Ok(timing(Kind::Once { date, delete }));
+            return Ok(timing(Kind::Once { date, delete, timezone }));
         }
         "alarms/interval" => {
             let minutes = minutes(required("minutes", "interval")?)?;
             let ms = request.now_ms + DEFAULT_DELAY_MS;
             let kept = replaces.and_then(|old| old.start.clone()).filter(|start| start.ms <= ms);
-            Timing { start: kept.or(Some(Date { given: json!(ms), ms })), ..timing(Kind::Interval { minutes }) }
+            let start = kept.unwrap_or(Date { given: json!(ms), ms, is_local: false });
+            Timing { start: Some(start), ..timing(Kind::Interval { minutes, timezone }) }
         }
         _ => {
             let (pattern, shorthand) = expanded(required("cron", "alarms")?);
             let dialect = given(request, "cronDialect").map(cron_dialect).transpose()?;
-            let timezone = given(request, "timezone").map(text);
             compile(&pattern, dialect, timezone.as_deref())?;
             check_granularity(request)?;
             let kind = Kind::Cron { pattern, shorthand, dialect, timezone, max_fires: max_fires(request)? };
@@ -51,8 +55,8 @@ pub(super) fn create(request: &Request<'_>, replaces: Option<&Timing>) -> Result
         }
     };
     if let Some(start) = given(request, "startDate") {
-        let passed = replaces.and_then(|_| Date::parse(start));
-        timing.start = Some(passed.map_or_else(|| future_date(request, "startDate", start), Ok)?);
+        let passed = replaces.and_then(|old| Date::parse_again(start, zone, old.start.as_ref()));
+        timing.start = Some(passed.map_or_else(|| future_date(request, "startDate", start, zone, None), Ok)?);
     }
     if let Some(stop) = given(request, "stopDate") {
         if given(request, "maxTriggers").is_some() {
@@ -65,7 +69,7 @@ pub(super) fn create(request: &Request<'_>, replaces: Option<&Timing>) -> Result
         if let Some(kept) = replaces.and_then(|old| unchanged(stop, old.stop.as_ref())).filter(is_after_start) {
             return Ok(Timing { stop: Some(kept), ..timing });
         }
-        timing.stop = Some(stop_date(request, stop, timing.start.as_ref())?);
+        timing.stop = Some(stop_date(request, stop, &timing, replaces.and_then(|old| old.stop.as_ref()))?);
         if Ticks::of(&timing)?.after(request.now_ms).is_none() {
             return Err(invalid("the first scheduled trigger fire is not until after the stop date"));
         }
@@ -79,10 +83,18 @@ pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing
     let mut changed = |name| given(request, name).inspect(|_| is_updated = true);
     let mut new_strict = None;
     changed("trigger_payload");
+    let date_ms = if let Kind::Once { date, .. } = &timing.kind { Some(date.ms) } else { None };
+    if let Some(value) = changed("timezone") {
+        move_to_zone(&mut timing, text(value))?;
+    }
+    let zone = &timing.kind.zone();
     match &mut timing.kind {
-        Kind::Once { date, delete } => {
+        Kind::Once { date, delete, .. } => {
             if let Some(value) = changed("date") {
-                *date = future_date(request, "date", value)?;
+                *date = future_date(request, "date", value, zone, Some(date))?;
+            } else if date_ms != Some(date.ms) {
+                // The new zone may have moved it into the past.
+                future_date(request, "date", &date.given, zone, None)?;
             }
             // OpenWhisk ignores the boolean `false` here, although the CLI sends it for `-p deleteAfterFire false`.
             if request.parameters.get("deleteAfterFire") == Some(&Value::Bool(false)) {
@@ -93,7 +105,7 @@ pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing
                 *delete = Some(delete_after_fire(value)?);
             }
         }
-        Kind::Interval { minutes: current } => {
+        Kind::Interval { minutes: current, .. } => {
             if let Some(value) = changed("minutes") {
                 *current = minutes(value)?;
             }
@@ -105,9 +117,6 @@ pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing
             if let Some(value) = changed("cronDialect") {
                 *dialect = Some(cron_dialect(value)?);
             }
-            if let Some(value) = changed("timezone") {
-                *timezone = Some(text(value));
-            }
             compile(pattern, *dialect, timezone.as_deref())?;
             check_granularity(request)?;
             new_strict = strict(request);
@@ -115,10 +124,10 @@ pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing
     }
     if !matches!(timing.kind, Kind::Once { .. }) {
         if let Some(start) = changed("startDate") {
-            timing.start = Some(future_date(request, "startDate", start)?);
+            timing.start = Some(future_date(request, "startDate", start, zone, timing.start.as_ref())?);
         }
         if let Some(stop) = changed("stopDate") {
-            timing.stop = Some(stop_date(request, stop, timing.start.as_ref())?);
+            timing.stop = Some(stop_date(request, stop, &timing, timing.stop.as_ref())?);
         } else if let (Some(start), Some(stop)) = (&timing.start, &timing.stop)
             && start.ms >= stop.ms
         {
@@ -132,6 +141,26 @@ pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing
         return Err(invalid("no updatable parameters were specified"));
     }
     Ok(Timing { strict: new_strict.unwrap_or(timing.strict), configured_ms: request.now_ms, ..timing })
+}
+
+/// Sets the zone of an alarm, and reads the dates that follow it again.
+fn move_to_zone(timing: &mut Timing, name: String) -> Result<(), Invalid> {
+    let zone = zone_named(Some(&name))?;
+    let (timezone, only_date) = match &mut timing.kind {
+        Kind::Cron { timezone, .. } | Kind::Interval { timezone, .. } => (timezone, None),
+        Kind::Once { timezone, date, .. } => (timezone, Some(date)),
+    };
+    *timezone = Some(name);
+    for date in only_date.into_iter().chain(&mut timing.start).chain(&mut timing.stop) {
+        if let Some(moved) = Date::parse_again(&date.given, &zone, Some(date)) {
+            *date = moved;
+        }
+    }
+    Ok(())
+}
+
+fn zone_named(name: Option<&str>) -> Result<TimeZone, Invalid> {
+    whisp_cron::known_time_zone(name).map_err(Invalid)
 }
 
 /// The object to fire the trigger with. Any other value becomes its member `payload`.
@@ -231,8 +260,14 @@ fn delete_after_fire(value: &Value) -> Result<DeleteAfterFire, Invalid> {
     }
 }
 
-fn future_date(request: &Request<'_>, name: &str, value: &Value) -> Result<Date, Invalid> {
-    let problem = match Date::parse(value) {
+fn future_date(
+    request: &Request<'_>,
+    name: &str,
+    value: &Value,
+    zone: &TimeZone,
+    stored: Option<&Date>,
+) -> Result<Date, Invalid> {
+    let problem = match Date::parse_again(value, zone, stored) {
         Some(date) if date.ms > request.now_ms => return Ok(date),
         Some(_) => "must be in the future",
         None => "is not a valid Date",
@@ -240,9 +275,9 @@ fn future_date(request: &Request<'_>, name: &str, value: &Value) -> Result<Date,
     Err(Invalid(format!("{name} parameter '{}' {problem}", shorten(&text(value)))))
 }
 
-fn stop_date(request: &Request<'_>, value: &Value, start: Option<&Date>) -> Result<Date, Invalid> {
-    let stop = future_date(request, "stopDate", value)?;
-    match start {
+fn stop_date(request: &Request<'_>, value: &Value, timing: &Timing, stored: Option<&Date>) -> Result<Date, Invalid> {
+    let stop = future_date(request, "stopDate", value, &timing.kind.zone(), stored)?;
+    match &timing.start {
         Some(start) if stop.ms <= start.ms => {
             let (start, stop) = (text(&start.given), text(value));
             Err(Invalid(format!("stopDate parameter '{stop}' must be greater than the startDate parameter '{start}'")))

@@ -1,6 +1,7 @@
 //! Alarms in simulated time.
 
 mod readable;
+mod zones;
 
 use jiff::{Timestamp, tz::TimeZone};
 use proptest::prelude::*;
@@ -17,7 +18,7 @@ const ZONES: [&str; 5] =
     ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Havana", "Antarctica/Troll"];
 
 fn ms(text: &str) -> u64 {
-    date::Date::parse(&json!(text)).unwrap_or_else(|| panic!("{text} is no date")).ms
+    date::Date::parse(&json!(text), &TimeZone::UTC).unwrap_or_else(|| panic!("{text} is no date")).ms
 }
 
 fn times(texts: &str) -> Vec<u64> {
@@ -280,6 +281,7 @@ fn the_stored_form_stays_readable() {
         r#"{"kind":{"cron":{"pattern":"0 0 * * *","shorthand":"@daily","dialect":"standard"}},"configured_ms":1}"#,
         r#"{"kind":{"interval":{"minutes":5}},"start":{"given":7,"ms":7},"stop":{"given":9,"ms":9},"configured_ms":1}"#,
         r#"{"kind":{"once":{"date":{"given":"x","ms":7},"delete":"rules"}},"configured_ms":1}"#,
+        r#"{"kind":{"once":{"date":{"given":"x","ms":7,"is_local":true},"timezone":"UTC"}},"configured_ms":1}"#,
     ];
     for text in stored {
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Timing>(text).unwrap()).unwrap(), text);

@@ -1,5 +1,6 @@
 //! When an alarm ticks, what happens to late ticks, and how it ends.
 
+use jiff::tz::TimeZone;
 use protocol::RawJson;
 use serde::{Deserialize, Serialize};
 use whisp_cron::{CronDialect, Pattern};
@@ -46,12 +47,27 @@ pub(super) enum Kind {
     },
     Interval {
         minutes: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timezone: Option<String>,
     },
     Once {
         date: Date,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         delete: Option<DeleteAfterFire>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timezone: Option<String>,
     },
+}
+
+impl Kind {
+    pub(super) fn timezone(&self) -> Option<&str> {
+        let (Self::Cron { timezone, .. } | Self::Interval { timezone, .. } | Self::Once { timezone, .. }) = self;
+        timezone.as_deref()
+    }
+
+    pub(super) fn zone(&self) -> TimeZone {
+        whisp_cron::time_zone(self.timezone()).unwrap_or(TimeZone::UTC)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -84,7 +100,7 @@ impl<'a> Ticks<'a> {
         let tick = match &self.timing.kind {
             Kind::Cron { .. } => self.pattern.as_ref()?.after(after_ms.max(start_ms.saturating_sub(1)))?,
             Kind::Interval { .. } if after_ms < start_ms => start_ms,
-            Kind::Interval { minutes } => {
+            Kind::Interval { minutes, .. } => {
                 let period_ms = minutes.checked_mul(MINUTE_MS)?;
                 (after_ms - (after_ms - start_ms).checked_rem(period_ms)?).checked_add(period_ms)?
             }
