@@ -12,6 +12,7 @@ use glob::Pattern;
 pub use self::{
     content::{is_code, is_page, is_program_with_credentials},
     server_files::{is_backend_code, is_server_source},
+    settings::{is_credential_name, is_credential_value},
 };
 use crate::{paths::file_name, text};
 

@@ -78,12 +78,14 @@ fn is_cluster_backup(start: &[u8]) -> bool {
 }
 
 fn has_credentials(name: &str, text: &str) -> bool {
+    has_key(text) || !is_example(name) && (has_node_secret(text) || has_secret_variables(name, text))
+}
+
+/// Whether `text` has a private key, or any key of Whisp.
+pub(super) fn has_key(text: &str) -> bool {
     let private_key = pattern!(r"PRIVATE KEY(?: BLOCK)?-----(?:\s|\\[rn])+(?:[A-Za-z0-9+/]{40}|[A-Za-z-]+: )");
     let gateway_key = pattern!(r"whisp_[0-9a-f]{64}");
-    private_key.is_match(text)
-        || gateway_key.is_match(text)
-        || has_whisp_key(text)
-        || !is_example(name) && (has_node_secret(text) || has_secret_variables(name, text))
+    private_key.is_match(text) || gateway_key.is_match(text) || has_whisp_key(text)
 }
 
 /// A user's or a role's key, an admin token, the key of backups, or a node's data key.
@@ -159,7 +161,7 @@ fn has_secret_variables(name: &str, text: &str) -> bool {
     has_secret
 }
 
-fn is_secret_variable(name: &str) -> bool {
+pub(super) fn is_secret_variable(name: &str) -> bool {
     pattern!(r"(?:AUTH|KEY|PASS|PASSWD|PASSWORD|SECRET|TOKEN)(?:_|$)").is_match(name)
         && !pattern!(r"PUBLIC|PUBLISHABLE|_(?:DIR|DOMAIN|FILE|HEADER|HOST|LENGTH|NAME|PATH|SIZE|TTL|TYPE|URI|URL)$")
             .is_match(name)

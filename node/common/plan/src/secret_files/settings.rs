@@ -49,7 +49,7 @@ enum Purpose {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Key {
     Password,
-    ApiKey,
+    Token,
     /// Such as `token` and `pass`, which have other meanings outside of settings.
     Ambiguous,
     /// Such as `auth`, which often selects a method.
@@ -78,6 +78,38 @@ pub(super) fn has_credential(name: &str, head: Head<'_>) -> bool {
     };
     let is_found = format.settings(&text).any(is_credential) || format.has_connection_password(&text);
     is_found && !describes_api(name, &text)
+}
+
+/// Whether a setting or a variable with this name holds a credential.
+pub fn is_credential_name(name: &str) -> bool {
+    Key::of(&snake_case(name)) != Key::Other || name == name.to_uppercase() && content::is_secret_variable(name)
+}
+
+/// Whether `value` is a credential or contains one, whatever its name.
+pub fn is_credential_value(value: &str) -> bool {
+    let url = pattern!(r"^[a-z0-9+:]+://[^/:@\s]*:([^/@\s]+)@");
+    url.captures(value).is_some_and(|found| !is_placeholder(&found[1]))
+        || has_password_option(value)
+        || is_issued(value)
+        || is_webhook_url(value)
+        || content::has_key(value)
+}
+
+/// Whether `text` has a connection string with a password.
+fn has_password_option(text: &str) -> bool {
+    let options = pattern!(r#"; ?(?i-u:password|pwd|accountkey)=([^;"'\s<]+)"#);
+    options.captures_iter(text).any(|found| !is_placeholder(&found[1]))
+}
+
+/// Whether `value` is a token of Stripe, OpenAI, GitHub, GitLab, Slack or SendGrid.
+fn is_issued(value: &str) -> bool {
+    pattern!(r"^(?:[rs]k_(?:live|test)_|sk-|gh[pousr]_|github_pat_|glpat-|xox[abp]-|SG\.)[!-~]{16}").is_match(value)
+}
+
+/// Whoever knows such a URL of Slack, Discord or Teams can post to its channel.
+fn is_webhook_url(value: &str) -> bool {
+    pattern!(r"^https://(?:hooks\.slack\.com|discord(?:app)?\.com/api/webhooks|[a-z0-9-]+\.webhook\.office\.com)/.")
+        .is_match(value)
 }
 
 /// Its passwords are samples.
@@ -153,19 +185,18 @@ impl Format {
 
     /// Whether a URL or a connection string has a password.
     fn has_connection_password(self, text: &str) -> bool {
-        let is_in_options = || {
-            let options = pattern!(r#"; ?(?i-u:password|pwd|accountkey)=([^;"'\s<]+)"#);
-            options.captures_iter(text).any(|found| !is_placeholder(&found[1]))
-        };
         match self {
             // A search index has whole pages as strings, so the URL must be the value.
             Self::Json => {
                 let url = pattern!(r#"":\s*"[a-z0-9+:]+://[^/:@\s"]*:([^/@\s"]+)@"#);
                 pattern!("@").is_match(text) && url.captures_iter(text).any(|found| !is_placeholder(&found[1]))
-                    || is_in_options()
+                    || has_password_option(text)
             }
             Self::Program | Self::Script => statements(text).any(content::has_url_password),
-            _ => pattern!("@").is_match(text) && statements(text).any(content::has_url_password) || is_in_options(),
+            _ => {
+                pattern!("@").is_match(text) && statements(text).any(content::has_url_password)
+                    || has_password_option(text)
+            }
         }
     }
 }
@@ -180,7 +211,7 @@ fn cells(text: &str) -> impl Iterator<Item = (&str, &str)> {
     const SEPARATORS: [char; 3] = [',', ';', '\t'];
     let mut rows = text.lines();
     let headings = rows.next().unwrap_or_default().split(SEPARATORS).map(unquoted);
-    let is_named = |heading: &&str| matches!(Key::of(&snake_case(heading)), Key::Password | Key::ApiKey);
+    let is_named = |heading: &&str| matches!(Key::of(&snake_case(heading)), Key::Password | Key::Token);
     let headings: Vec<Option<&str>> = headings.map(|heading| Some(heading).filter(is_named)).collect();
     let rows = headings.iter().any(Option::is_some).then_some(rows).into_iter().flatten();
     let cells = rows.flat_map(|row| row.split(SEPARATORS).enumerate());
@@ -202,7 +233,7 @@ impl Key {
             _ if action.is_match(key) => Self::Other,
             _ if password.is_match(key) => Self::Password,
             _ if public.is_match(key) => Self::Other,
-            _ if api_key.is_match(key) => Self::ApiKey,
+            _ if api_key.is_match(key) => Self::Token,
             _ if pattern!(r"(?:^|_)(?:token|pass|pwd)$").is_match(key) => Self::Ambiguous,
             _ if pattern!(r"(?:^|_)(?:auth|authorization|credentials?)$").is_match(key) => Self::Method,
             _ => Self::Other,
@@ -213,8 +244,6 @@ impl Key {
 fn is_secret(key: &str, written: &str, purpose: Purpose) -> bool {
     let value = unquoted(written);
     let value = value.strip_prefix("Bearer ").or(value.strip_prefix("Basic ")).unwrap_or(value);
-    // Those of Stripe, OpenAI, GitHub, GitLab, Slack and SendGrid.
-    let issued = pattern!(r"^(?:[rs]k_(?:live|test)_|sk-|gh[pousr]_|github_pat_|glpat-|xox[abp]-|SG\.)[!-~]{16}");
     let is_for_browsers = pattern!(r"^(?:pk[._]|phc_|sb_publishable_|0x[0-9a-fA-F]{40}$)").is_match(value);
     if is_placeholder(value) || is_for_browsers || snake_case(value) == key {
         return false;
@@ -226,8 +255,8 @@ fn is_secret(key: &str, written: &str, purpose: Purpose) -> bool {
         Purpose::Unknown => !is_label(value) && !written.bytes().all(|byte| byte.is_ascii_digit()),
     };
     match Key::of(key) {
-        _ if issued.is_match(value) => true,
-        Key::Password | Key::ApiKey => is_chosen,
+        _ if is_issued(value) => true,
+        Key::Password | Key::Token => is_chosen,
         Key::Ambiguous if purpose == Purpose::Settings => is_chosen && !is_label(value),
         Key::Ambiguous | Key::Method => is_generated(value) && value.len() >= 12,
         Key::Other => false,

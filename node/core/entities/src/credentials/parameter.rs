@@ -1,7 +1,7 @@
 //! Whether a parameter is a credential, by the rules that find one among the settings of an uploaded file.
 
-use serde_json::{Value, json};
-use whisp_plan::secret_files;
+use serde_json::Value;
+use whisp_plan::secret_files::{is_credential_name, is_credential_value};
 
 /// Whether the parameter `name`, whose value is the text `json`, is a credential or has one among its members.
 pub(crate) fn is_credential(name: &str, json: &str) -> bool {
@@ -14,27 +14,12 @@ fn holds_credential(is_named: bool, value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(_) => false,
         Value::Number(_) => is_named,
-        Value::String(text) => !text.is_empty() && (is_named || is_credential_text(text)),
+        Value::String(text) => !text.is_empty() && (is_named || is_credential_value(text)),
         Value::Array(items) => items.iter().any(|item| holds_credential(is_named, item)),
         Value::Object(members) => {
             members.iter().any(|(name, member)| holds_credential(is_named || is_credential_name(name), member))
         }
     }
-}
-
-/// The filter of uploads judges a name only together with a value, so it gets one that is no placeholder, both as a setting
-/// and as a variable.
-fn is_credential_name(name: &str) -> bool {
-    const VALUE: &str = "a1b2c3d4e5f6g7";
-    is_withheld(&json!({ name: VALUE }).to_string()) || is_withheld(&format!("{name}={VALUE}"))
-}
-
-fn is_credential_text(text: &str) -> bool {
-    is_withheld(&json!({ "value": text }).to_string())
-}
-
-fn is_withheld(settings: &str) -> bool {
-    secret_files::is_private("config.json", &|_| Some(settings.into()))
 }
 
 #[cfg(test)]
@@ -55,6 +40,9 @@ mod tests {
             ("database", r#""postgres://ada:%40hunter2@db/shop""#, true),
             ("servers", r#"[{"host": "db", "password": "x"}]"#, true),
             ("auth", r#"{"ada": "x"}"#, true),
+            ("channel", r#""https://hooks.slack.com/services/T0/B0/x""#, true),
+            ("stripe", r#""sk_live_a1b2c3d4e5f6g7h8""#, true),
+            ("main", r#""Server=db;User=shop;Password=x1;""#, true),
             ("large", "1e999", true),
             ("password", r#""""#, false),
             ("password", "null", false),
