@@ -304,7 +304,11 @@ mod slow {
     fn a_background_task_keeps_an_asgi_container_busy() {
         let (node, api) = start("idle_timeout = \"3s\"\npause_grace = \"1s\"\n");
         let files = [("main.py", &*input_text("forms/background.py")), ("requirements.txt", "starlette")];
-        let visitor = build_and_serve(&node, "tasks", &project(PYTHON, "asgi", "main:app", files));
+        let mut tasks = project(PYTHON, "asgi", "main:app", files);
+        // With a grace period, uvicorn would also finish the task when its idle container is stopped.
+        let no_grace = json!({ "key": "whisp-processes", "value": { "stopGraceMs": 0 } });
+        tasks["annotations"].as_array_mut().unwrap().push(no_grace);
+        let visitor = build_and_serve(&node, "tasks", &tasks);
         for kind in ["async", "blocking", "raw"] {
             let response = visitor.get(&format!("/{kind}"));
             assert!(!response.headers().contains_key("x-whisp-wait-until"));

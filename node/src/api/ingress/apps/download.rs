@@ -43,7 +43,7 @@ pub(super) fn respond(
         Ok(first) => first,
         Err(cause) => return report.refuse(invalid(cause)),
     };
-    let wait_until = head.wait_until.take().filter(|_| report.target.app.form == Form::Fetch);
+    let wait_until = head.wait_until.take().filter(|_| matches!(report.target.app.form, Form::Fetch | Form::Asgi));
     let size = head.length().map_or(BodySize::Stream, BodySize::Sized);
     let known_size = head.length().or(decoder.is_done().then_some(first.len() as u64));
     let coding = match service.compresses {
