@@ -102,3 +102,32 @@ fn only_deployers_read_the_command_of_a_task() {
         }
     }
 }
+
+#[test]
+fn only_the_key_that_started_a_task_gets_its_exact_stdout() {
+    let node = TestNode::start(program(), Options::default());
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    api.put("/secrets/DB_USER", &json!({ "value": "shop" })).expect(200);
+    let mut app = shop("one", json!({}));
+    annotate(&mut app, "whisp-secrets", json!(["DB_USER"]));
+    apps::deploy(&api, "shop", &app);
+
+    let dump = run(&user, &["--", "echo work$DB_USER ticket; echo as $DB_USER >&2; printf $DB_USER"]);
+    assert_eq!((dump.code, dump.stdout.as_str(), dump.stderr.as_str()), (0, "workshop ticket\nshop", "as ***\n"));
+    let tasks = user.json(&["app", "tasks", "shop"]);
+    let id = tasks[0]["id"].as_str().unwrap();
+    assert_eq!(user.ok(&["app", "attach", "shop", id]), dump.stdout);
+
+    for stored in [api.record(id, TIMEOUT).to_string(), user.ok(&["app", "logs", "shop"])] {
+        assert!(stored.contains("work*** ticket") && !stored.contains("workshop"), "{stored}");
+    }
+    for role in ["viewer", "deployer"] {
+        let other = user.run(&["app", "attach", "shop", id, "--auth", &api.create_key(role, role)]);
+        assert_eq!((other.code, other.stdout.as_str()), (125, "work*** ticket\n***"), "{other:#?}");
+        assert!(other.stderr.contains("the output is not exact"), "{other:#?}");
+    }
+
+    // It exceeds the node's buffer.
+    let large = run(&user, &["--", "yes work$DB_USER | head -n 1200000"]);
+    assert!(large.code == 0 && large.stdout == "workshop\n".repeat(1_200_000), "{}", large.stderr);
+}

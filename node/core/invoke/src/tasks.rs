@@ -22,7 +22,7 @@ use protocol::{
 
 pub(crate) use self::{local::LocalTasks, run::run, summary::annotated};
 pub use self::{
-    output::{OutputChunk, OutputPage, OutputRead, OutputStream},
+    output::{OutputChunk, OutputPage, OutputRead, OutputStream, Progress},
     summary::{TaskState, TaskSummary},
 };
 

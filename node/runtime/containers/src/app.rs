@@ -38,7 +38,7 @@ use whisp_base::task;
 use whisp_sandbox::ResourceGauges;
 
 pub(crate) use self::exit::KILLED;
-pub use self::{exit::ProcessExit, silence::Silence};
+pub use self::{exit::ProcessExit, output::Tee, silence::Silence};
 use self::{gunicorn::Heartbeats, idle::IdleConnections, output::AppOutput, pacing::Pacer};
 pub use crate::logs::OutputSink;
 use crate::{
@@ -263,7 +263,7 @@ impl AppServer {
         launch: &Launch,
         command: &str,
         output: OutputSink,
-        tee: Option<OutputSink>,
+        tee: Option<Tee>,
     ) -> Result<(), CreateError> {
         self.spawn(launch, Some(command), output, tee).await.map(drop)
     }
@@ -273,7 +273,7 @@ impl AppServer {
         launch: &Launch,
         command: Option<&str>,
         output: OutputSink,
-        tee: Option<OutputSink>,
+        tee: Option<Tee>,
     ) -> Result<u16, CreateError> {
         let port = self.process.spawn(launch, command).await?;
         *self.address.lock() = Some((Ipv4Addr::LOCALHOST, port).into());

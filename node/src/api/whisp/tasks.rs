@@ -15,7 +15,7 @@ use protocol::{
 };
 use whisp_base::clock;
 use whisp_entities::auth::Role;
-use whisp_invoke::tasks::{self, OutputChunk, OutputRead, OutputStream, TaskSpec};
+use whisp_invoke::tasks::{self, OutputChunk, OutputRead, OutputStream, Progress, TaskSpec};
 use whisp_public_api::bodies::tasks::{AcceptedRun, TaskOutput, TaskOutputChunk, TaskRequest};
 
 use crate::api::request::{
@@ -109,7 +109,7 @@ pub async fn get(call: &Call, namespace: EntityName, id: &str) -> Result<HttpRes
     Ok(respond::ok(&task))
 }
 
-/// `GET /{id}/output?offset=`: 200, after a short wait if there is nothing new · 400 · 404.
+/// `GET /{id}/output?offset=&exact=`: 200, after a short wait if there is nothing new · 400 · 404.
 pub async fn output(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id = call.own_activation(&namespace, id)?;
     let offset = call.query.parsed("offset", "a number of bytes")?.unwrap_or(0);
@@ -127,15 +127,18 @@ pub async fn output(call: &Call, namespace: EntityName, id: &str) -> Result<Http
 }
 
 async fn output_document(call: &Call, id: ActivationId, read: OutputRead) -> Result<String, ApiError> {
-    let found = call.state.invoker.task_output(&call.caller.namespace, id, read).await?;
-    let (mut task, page) = found.ok_or_else(ApiError::missing)?;
+    let wants_exact = call.query.parsed("exact", "true or false")?.unwrap_or(false);
+    let key = (wants_exact && call.access.role >= Role::Deployer).then_some(call.caller.uuid.as_str());
+    let found = call.state.invoker.task_output(&call.caller.namespace, id, read, key).await?;
+    let (mut task, page, progress) = found.ok_or_else(ApiError::missing)?;
     task_commands::hide_in_task(call.access.role, &mut task);
     let encode = |chunk: &OutputChunk| {
         let stream = if chunk.stream == OutputStream::Stdout { "stdout" } else { "stderr" };
         TaskOutputChunk { stream: stream.to_owned(), data: STANDARD.encode(&chunk.bytes) }
     };
-    let (output, done) = (page.chunks.iter().map(encode).collect(), task.ends_at(page.offset));
-    let document = TaskOutput { task, output, offset: page.offset, gap: page.has_gap, done };
+    let (output, done) = (page.chunks.iter().map(encode).collect(), progress != Progress::More);
+    let masked = progress == Progress::DoneMasked;
+    let document = TaskOutput { task, output, offset: page.offset, gap: page.has_gap, done, masked };
     serde_json::to_string(&document).map_err(respond::json_error)
 }
 

@@ -209,17 +209,17 @@ fn follow(host: &Host, name: &str, mut id: ActivationId, is_json: bool) -> Resul
             if is_json {
                 terminal::json(&host.client.get(&route(host).join(&id.to_string()))?)?;
             }
-            return exit_like(&task, follower.has_gap());
+            return exit_like(&task, follower.is_inexact());
         };
         terminal::warning(format_args!("{} The task runs again as {next}.", task.error.as_deref().unwrap_or_default()));
         id = next;
     }
 }
 
-fn exit_like(task: &TaskSummary, has_gap: bool) -> Result<(), Error> {
+fn exit_like(task: &TaskSummary, is_inexact: bool) -> Result<(), Error> {
     let own_code = task.exit_code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code != 0);
     let code = match task.state {
-        TaskState::Succeeded if has_gap => return Err(whisp_client::Error::Reported(NO_RESULT).into()),
+        TaskState::Succeeded if is_inexact => return Err(whisp_client::Error::Reported(NO_RESULT).into()),
         TaskState::Succeeded => return Ok(()),
         TaskState::TimedOut => TIMED_OUT,
         _ => own_code.unwrap_or(NO_RESULT),

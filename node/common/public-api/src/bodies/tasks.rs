@@ -53,6 +53,9 @@ pub struct TaskSummary {
     /// Only the node knows it, once the task has ended.
     #[serde(skip)]
     pub output_bytes: u64,
+    /// Whether masking changed its stdout. It is known like `output_bytes`.
+    #[serde(skip)]
+    pub is_stdout_masked: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +99,9 @@ pub struct TaskOutput {
     /// Whether output before this page is no longer available.
     pub gap: bool,
     pub done: bool,
+    /// On the last page, whether `***` has replaced something in the stdout that this reader got.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub masked: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::{
     ActivationId, EntityName, NodeId,
+    level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use whisp_transport::peers::PeerError;
 use super::Invoker;
 use crate::{
     FULL_PAUSE,
-    tasks::{OutputPage, OutputRead, TaskSummary},
+    tasks::{OutputPage, OutputRead, Progress, TaskSummary},
 };
 
 /// How long a read waits for output.
@@ -32,6 +33,17 @@ impl PeerCall for ReadTaskOutput {
     type Answer = Option<OutputPage>;
 }
 
+/// Like [`ReadTaskOutput`], for the key with this UUID. The answer also says whether the page is of the exact view.
+/// It needs feature level 8.
+#[derive(Serialize, Deserialize)]
+struct ReadTaskOutputAs(ActivationId, OutputRead, String);
+
+impl PeerCall for ReadTaskOutputAs {
+    const ID: u16 = 232;
+    const LANE: Lane = Lane::Invocations;
+    type Answer = Option<(OutputPage, bool)>;
+}
+
 #[derive(Serialize, Deserialize)]
 struct ListRunningTasks;
 
@@ -43,6 +55,7 @@ impl PeerCall for ListRunningTasks {
 
 impl Invoker {
     /// The task `id` and its next output. Waits for output or for the end of the task, but not for long.
+    /// Its stdout is exact if `key` is the UUID of the key that started it, and if its node still has that.
     #[doc(hidden)]
     #[boxed]
     pub async fn task_output(
@@ -50,18 +63,19 @@ impl Invoker {
         namespace: &EntityName,
         id: ActivationId,
         read: OutputRead,
-    ) -> Result<Option<(TaskSummary, OutputPage)>, ProposeError> {
-        let began = Instant::now();
+        key: Option<&str>,
+    ) -> Result<Option<(TaskSummary, OutputPage, Progress)>, ProposeError> {
+        let (began, key) = (Instant::now(), key.filter(|_| self.0.context.groups.has_level(FeatureLevel::V8)));
         loop {
             let Some(task) = self.task(namespace, id).await? else { return Ok(None) };
-            let page = self.next_page(namespace, &task, read).await?;
-            if page.offset > read.offset || task.ends_at(page.offset) || began.elapsed() >= LONG_POLL {
-                return Ok(Some((task, page)));
+            let (page, progress) = self.next_page(namespace, &task, read, key).await?;
+            if page.offset > read.offset || progress != Progress::More || began.elapsed() >= LONG_POLL {
+                return Ok(Some((task, page, progress)));
             }
             tokio::time::sleep(FULL_PAUSE).await;
             // The task's node takes each read as a sign that the client is still there.
             if task.node.is_some() {
-                return Ok(Some((task, page)));
+                return Ok(Some((task, page, progress)));
             }
         }
     }
@@ -71,25 +85,39 @@ impl Invoker {
         namespace: &EntityName,
         task: &TaskSummary,
         read: OutputRead,
-    ) -> Result<OutputPage, ProposeError> {
+        key: Option<&str>,
+    ) -> Result<(OutputPage, Progress), ProposeError> {
         let (context, nothing) = (&self.0.context, OutputPage::empty(read.offset));
-        let Some(node) = task.node.filter(|_| !task.ends_at(read.offset)) else { return Ok(nothing) };
-        let call = ReadTaskOutput(task.id, read);
+        let with_progress = |page: OutputPage| match (task.ends_at(page.offset), task.is_stdout_masked) {
+            (false, _) => (page, Progress::More),
+            (true, false) => (page, Progress::Done),
+            (true, true) => (page, Progress::DoneMasked),
+        };
+        // The record has only the length of the masked view, so that it does not reveal that of a secret.
+        let is_end_unknown = key.is_some() && task.is_stdout_masked;
+        let Some(node) = task.node.filter(|_| is_end_unknown || !task.ends_at(read.offset)) else {
+            return Ok(with_progress(nothing));
+        };
         let buffered = if node == context.groups.node() {
-            self.clone().read_output_here(call).await
+            self.clone().read_output_here(task.id, read, key.map(str::to_owned)).await
         } else if context.live_peers().await.contains(&node) {
             // After an error, either the next call succeeds or the peer ceases to be live.
-            let answer = context.groups.peers().call(node, &call, LONG_POLL + PEER_TIMEOUT).await;
-            let Ok(buffered) = answer else { return Ok(nothing) };
+            let Ok(buffered) = self.read_output_on(node, task.id, read, key).await else {
+                return Ok((nothing, Progress::More));
+            };
             buffered
         } else {
             None
         };
-        match buffered {
-            Some(page) => Ok(page),
-            None if task.state.has_ended() => self.recorded_page(namespace, task, read.offset).await,
-            None => Ok(nothing),
-        }
+        Ok(match buffered {
+            Some((page, true)) if is_end_unknown => {
+                let progress = if page.chunks.is_empty() { Progress::Done } else { Progress::More };
+                (page, progress)
+            }
+            Some((page, _)) => with_progress(page),
+            None if task.state.has_ended() => with_progress(self.recorded_page(namespace, task, read.offset).await?),
+            None => (nothing, Progress::More),
+        })
     }
 
     /// The rest of an output that its node no longer has. The lines of a record have no offsets, so they serve only a
@@ -107,9 +135,28 @@ impl Invoker {
         })
     }
 
-    async fn read_output_here(self, ReadTaskOutput(id, read): ReadTaskOutput) -> Option<OutputPage> {
+    async fn read_output_on(
+        &self,
+        node: NodeId,
+        id: ActivationId,
+        read: OutputRead,
+        key: Option<&str>,
+    ) -> Result<Option<(OutputPage, bool)>, PeerError> {
+        let (peers, timeout) = (self.0.context.groups.peers(), LONG_POLL + PEER_TIMEOUT);
+        match key {
+            Some(key) => peers.call(node, &ReadTaskOutputAs(id, read, key.to_owned()), timeout).await,
+            None => Ok(peers.call(node, &ReadTaskOutput(id, read), timeout).await?.map(|page| (page, false))),
+        }
+    }
+
+    async fn read_output_here(
+        self,
+        id: ActivationId,
+        read: OutputRead,
+        key: Option<String>,
+    ) -> Option<(OutputPage, bool)> {
         let output = self.0.backlog.tasks.output(id)?;
-        Some(output.read(read, LONG_POLL).await)
+        Some(output.read(read, key.as_deref(), LONG_POLL).await)
     }
 
     /// The tasks of all namespaces that run on `node`.
@@ -129,7 +176,14 @@ impl Invoker {
     pub(super) fn serve_task_reads(&self) {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
-        peers.serve(runtime, move |_, call: ReadTaskOutput| invoker.clone().read_output_here(call));
+        peers.serve(runtime, move |_, ReadTaskOutput(id, read): ReadTaskOutput| {
+            let found = invoker.clone().read_output_here(id, read, None);
+            async move { found.await.map(|(page, _)| page) }
+        });
+        let invoker = self.clone();
+        peers.serve(runtime, move |_, ReadTaskOutputAs(id, read, key): ReadTaskOutputAs| {
+            invoker.clone().read_output_here(id, read, Some(key))
+        });
         let invoker = self.clone();
         peers.serve(runtime, move |_, _: ListRunningTasks| std::future::ready(invoker.0.backlog.tasks.running()));
     }
@@ -142,6 +196,7 @@ mod tests {
     #[test]
     fn messages_are_frozen() {
         whisp_testkit::frozen::assert_call::<ReadTaskOutput>();
+        whisp_testkit::frozen::assert_call::<ReadTaskOutputAs>();
         whisp_testkit::frozen::assert_call::<ListRunningTasks>();
     }
 }

@@ -10,7 +10,7 @@ use protocol::{
 use whisp_base::task;
 use whisp_containers::{
     Lease, PoolId,
-    app::{AppServer, Launch, OutputSink},
+    app::{AppServer, Launch, OutputSink, Tee},
     backend::{BinaryCode, CreateError, PreparedCode},
 };
 use whisp_entities::resolved::ResolvedAction;
@@ -39,8 +39,8 @@ pub(crate) struct AppCommand<'a> {
     /// A shell command.
     pub command: &'a str,
     pub task: Option<ActivationId>,
-    /// Gets the masked output too, and is dropped at its end.
-    pub tee: Option<OutputSink>,
+    /// Gets the output too, and is dropped at its end.
+    pub tee: Option<Tee>,
 }
 
 impl Launcher {

@@ -57,8 +57,8 @@ impl LocalTasks {
         Self { table, deadline: watch::Sender::new(None) }
     }
 
-    pub(super) fn register(&self, task: RunningTask) -> Registration {
-        let (id, output, app_deleted) = (task.id, TaskOutput::open(), CancellationToken::new());
+    pub(super) fn register(&self, task: RunningTask, output: TaskOutput) -> Registration {
+        let (id, app_deleted) = (task.id, CancellationToken::new());
         let entry = Entry { running: Some(task), output: output.clone(), app_deleted: app_deleted.clone() };
         self.table.lock().insert(id, entry);
         Registration { table: Arc::clone(&self.table), id, output, app_deleted }

@@ -1,6 +1,9 @@
 //! The output of one task. Followers read its exact bytes by offset, and its last lines go into the record.
 //!
 //! The app's log cannot serve followers, because it splits long lines and drops what exceeds its rate.
+//!
+//! Secrets are masked, except in the stdout for the key that started the task, which may be data such as a dump. That
+//! view has a buffer and offsets of its own, and exists only in memory.
 
 use std::{
     collections::VecDeque,
@@ -12,11 +15,14 @@ use protocol::{Activation, codec};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
 use whisp_base::clock;
-use whisp_containers::logs::{Stream, rfc3339_nanos};
+use whisp_containers::{
+    app::Tee,
+    logs::{Stream, rfc3339_nanos},
+};
 
 use crate::logs::{Line, PAGE_BYTES};
 
-/// The memory for one task's newest output.
+/// The memory for the newest output in one view of a task.
 const CAPACITY: usize = 8 << 20;
 /// The command's writes block while its follower is this far behind.
 const MAX_LAG: usize = 1 << 20;
@@ -66,18 +72,45 @@ pub struct OutputPage {
     pub has_gap: bool,
 }
 
+/// Where a follower stands after a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    More,
+    Done,
+    /// It is done, and masking has changed the stdout that it got.
+    DoneMasked,
+}
+
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct TaskOutput(watch::Sender<Buffer>);
+pub(crate) struct TaskOutput(watch::Sender<Views>);
 
+struct Views {
+    masked: Buffer,
+    exact: Option<ExactView>,
+    /// The bytes of stdout before and after masking, which shortens all that it replaces.
+    stdout_bytes: u64,
+    masked_stdout_bytes: u64,
+    is_closed: bool,
+    /// The start of the task counts as a read, because its follower may not have found the node yet.
+    read_at: Instant,
+}
+
+struct ExactView {
+    /// The UUID of the only key that reads it.
+    key: String,
+    buffer: Buffer,
+    read_at: Option<Instant>,
+    /// Whether the command waits for this view instead of the masked one.
+    sets_pace: bool,
+}
+
+#[derive(Default)]
 struct Buffer {
     entries: VecDeque<Entry>,
     written: u64,
-    is_closed: bool,
     /// The highest offset that a follower has asked for.
     read: u64,
-    /// The start of the task counts as a read, because its follower may not have found the node yet.
-    read_at: Instant,
 }
 
 struct Entry {
@@ -87,49 +120,88 @@ struct Entry {
 }
 
 impl TaskOutput {
-    pub fn open() -> Self {
-        let buffer =
-            Buffer { entries: VecDeque::new(), written: 0, is_closed: false, read: 0, read_at: Instant::now() };
-        Self(watch::Sender::new(buffer))
+    /// `caller` is the UUID of the key that may read the exact stdout.
+    pub fn open(caller: Option<String>) -> Self {
+        Self(watch::Sender::new(Views {
+            masked: Buffer::default(),
+            exact: caller.map(|key| ExactView { key, buffer: Buffer::default(), read_at: None, sets_pace: true }),
+            stdout_bytes: 0,
+            masked_stdout_bytes: 0,
+            is_closed: false,
+            read_at: Instant::now(),
+        }))
     }
 
-    pub fn write(&self, stream: Stream, bytes: &[u8]) {
-        let stream = if stream == Stream::Stdout { OutputStream::Stdout } else { OutputStream::Stderr };
-        self.0.send_modify(|buffer| bytes.chunks(CHUNK_BYTES).for_each(|bytes| buffer.push(stream, bytes)));
+    pub fn tee(&self) -> Tee {
+        let (masked, unmasked) = (self.clone(), self.clone());
+        Tee {
+            masked: Box::new(move |stream, bytes| masked.write(stream, bytes)),
+            unmasked: Box::new(move |stream, bytes| unmasked.write_unmasked(stream, bytes)),
+        }
+    }
+
+    fn write(&self, stream: Stream, bytes: &[u8]) {
+        self.0.send_modify(|views| {
+            if stream == Stream::Stdout {
+                views.masked_stdout_bytes += bytes.len() as u64;
+                views.masked.write(OutputStream::Stdout, bytes);
+            } else {
+                views.masked.write(OutputStream::Stderr, bytes);
+                views.exact.iter_mut().for_each(|exact| exact.buffer.write(OutputStream::Stderr, bytes));
+            }
+        });
+    }
+
+    fn write_unmasked(&self, stream: Stream, bytes: &[u8]) {
+        if stream == Stream::Stdout {
+            self.0.send_modify(|views| {
+                views.stdout_bytes += bytes.len() as u64;
+                views.exact.iter_mut().for_each(|exact| exact.buffer.write(OutputStream::Stdout, bytes));
+            });
+        }
+    }
+
+    /// Whether masking has changed stdout. It is valid once the command has ended.
+    pub fn is_stdout_masked(&self) -> bool {
+        let views = self.0.borrow();
+        views.stdout_bytes != views.masked_stdout_bytes
     }
 
     pub fn close(&self) {
-        self.0.send_modify(|buffer| buffer.is_closed = true);
+        self.0.send_modify(|views| views.is_closed = true);
     }
 
+    /// The bytes in the masked view.
     pub fn written(&self) -> u64 {
-        self.0.borrow().written
+        self.0.borrow().masked.written
     }
 
     /// Roughly its bytes in memory.
     pub fn size(&self) -> usize {
-        self.0.borrow().size_from(0)
+        let views = self.0.borrow();
+        views.masked.size_from(0) + views.exact.as_ref().map_or(0, |exact| exact.buffer.size_from(0))
     }
 
     pub fn read_at(&self) -> Instant {
         self.0.borrow().read_at
     }
 
-    /// Waits up to `wait` for output, unless the command has ended.
-    pub async fn read(&self, OutputRead { offset, sets_pace }: OutputRead, wait: Duration) -> OutputPage {
+    /// Waits up to `wait` for output, unless the command has ended. Also returns whether the page is of the exact view,
+    /// as it is if `key` is the caller's.
+    pub async fn read(&self, read: OutputRead, key: Option<&str>, wait: Duration) -> (OutputPage, bool) {
+        let OutputRead { offset, sets_pace } = read;
+        let is_exact = self.0.borrow().exact.as_ref().is_some_and(|exact| key == Some(exact.key.as_str()));
         if sets_pace {
-            self.0.send_modify(|buffer| {
-                buffer.read = buffer.read.max(offset.min(buffer.written));
-                buffer.read_at = Instant::now();
-            });
+            self.0.send_modify(|views| views.note_read(is_exact, offset));
         }
-        let _ = tokio::time::timeout(wait, self.until(|buffer| buffer.is_closed || buffer.written > offset)).await;
-        self.0.borrow().page(offset)
+        let has_more = |views: &Views| views.is_closed || views.buffer(is_exact).written > offset;
+        let _ = tokio::time::timeout(wait, self.until(has_more)).await;
+        (self.0.borrow().buffer(is_exact).page(offset), is_exact)
     }
 
     /// Waits until a follower has all the output so far.
     pub async fn delivered(&self) {
-        self.until(|buffer| buffer.read == buffer.written).await;
+        self.until(|views| views.paced().read == views.paced().written).await;
     }
 
     /// Ends the output, and returns whether a follower then asks for more. A read in progress proves nothing, because
@@ -137,22 +209,22 @@ impl TaskOutput {
     pub async fn close_and_await_follower(&self) -> bool {
         let last_read = self.read_at();
         self.close();
-        let next_read = self.until(|buffer| buffer.read_at > last_read);
+        let next_read = self.until(|views| views.read_at > last_read);
         tokio::time::timeout_at(last_read + ATTENDANCE_TIMEOUT, next_read).await.is_ok()
     }
 
     /// Calls `hold` with true when the follower falls behind, and with false when it has caught up or left.
     pub async fn pace(&self, hold: impl Fn(bool)) -> Infallible {
         loop {
-            self.until(Buffer::awaits_follower).await;
+            self.until(Views::awaits_follower).await;
             hold(true);
-            let caught_up = self.until(|buffer| !buffer.awaits_follower());
+            let caught_up = self.until(|views| !views.awaits_follower());
             let _ = tokio::time::timeout_at(self.read_at() + FOLLOWER_TIMEOUT, caught_up).await;
             hold(false);
         }
     }
 
-    async fn until(&self, condition: impl Fn(&Buffer) -> bool) {
+    async fn until(&self, condition: impl Fn(&Views) -> bool) {
         // The sender is in `self`.
         let _ = self.0.subscribe().wait_for(condition).await;
     }
@@ -160,7 +232,8 @@ impl TaskOutput {
     /// The last lines, of at most `limit` bytes, in the format of records. Blocks.
     pub fn last_lines(&self, limit: usize) -> Vec<String> {
         let (entries, is_cut) = {
-            let buffer = self.0.borrow();
+            let views = self.0.borrow();
+            let buffer = &views.masked;
             let entries: Vec<_> = buffer.entries.iter().map(|entry| (entry.time, entry.chunk.clone())).collect();
             (entries, buffer.entries.front().is_some_and(|first| first.offset > 0))
         };
@@ -190,7 +263,40 @@ impl TaskOutput {
     }
 }
 
+impl Views {
+    fn buffer(&self, is_exact: bool) -> &Buffer {
+        self.exact.as_ref().filter(|_| is_exact).map_or(&self.masked, |exact| &exact.buffer)
+    }
+
+    /// The buffer whose follower the command waits for.
+    fn paced(&self) -> &Buffer {
+        self.buffer(self.exact.as_ref().is_some_and(|exact| exact.sets_pace))
+    }
+
+    fn note_read(&mut self, is_exact: bool, offset: u64) {
+        self.read_at = Instant::now();
+        let mut buffer = &mut self.masked;
+        if let Some(exact) = &mut self.exact {
+            if is_exact {
+                exact.read_at = Some(self.read_at);
+                buffer = &mut exact.buffer;
+            }
+            exact.sets_pace = exact.read_at.is_some_and(|time| time.elapsed() < FOLLOWER_TIMEOUT);
+        }
+        buffer.read = buffer.read.max(offset.min(buffer.written));
+    }
+
+    fn awaits_follower(&self) -> bool {
+        let buffer = self.paced();
+        self.read_at.elapsed() < FOLLOWER_TIMEOUT && buffer.size_from(buffer.index_of(buffer.read)) > MAX_LAG
+    }
+}
+
 impl Buffer {
+    fn write(&mut self, stream: OutputStream, bytes: &[u8]) {
+        bytes.chunks(CHUNK_BYTES).for_each(|bytes| self.push(stream, bytes));
+    }
+
     fn push(&mut self, stream: OutputStream, bytes: &[u8]) {
         let time = clock::now();
         let is_open = |last: &&mut Entry| {
@@ -217,10 +323,6 @@ impl Buffer {
     fn size_from(&self, index: usize) -> usize {
         let bytes = self.entries.get(index).map_or(0, |first| self.written - first.offset);
         bytes as usize + (self.entries.len() - index) * CHUNK_OVERHEAD
-    }
-
-    fn awaits_follower(&self) -> bool {
-        self.read_at.elapsed() < FOLLOWER_TIMEOUT && self.size_from(self.index_of(self.read)) > MAX_LAG
     }
 
     fn page(&self, offset: u64) -> OutputPage {

@@ -5,7 +5,9 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use protocol::{
     Activation, ActivationStatus, ByteSize, RawJson,
     activation::Response,
+    app::processes::RUN,
     command::AcceptedWork,
+    level::FeatureLevel,
     messages,
     task::{Task, annotation},
 };
@@ -19,11 +21,11 @@ use whisp_base::{
 };
 use whisp_containers::{
     Lease,
-    app::{AppServer, OutputSink, ProcessExit},
+    app::{AppServer, ProcessExit},
 };
 use whisp_entities::{auth::Standing, incarnation::Incarnation, resolved::ResolvedAction};
 
-use super::{LocalTasks, output::TaskOutput};
+use super::{LocalTasks, output::TaskOutput, summary::MASKED};
 use crate::{
     activations::record::{self, Times},
     api_key,
@@ -81,12 +83,15 @@ pub(crate) async fn run(
     lease: Lease,
 ) -> Activation {
     let (context, work, start_ms) = (&*launcher.context, &job.work, clock::unix_ms());
-    let registration = tasks.register(RunningTask {
+    // Below this level, another node could not ask for the exact output.
+    let has_caller = task.process == RUN && context.groups.has_level(FeatureLevel::V8);
+    let running = RunningTask {
         id: work.activation_id,
         app: work.action.to_string(),
         process: task.process.clone(),
         ends_by_ms: start_ms + task.timeout_ms + app.processes.stop_grace().as_millis() as u64,
-    });
+    };
+    let registration = tasks.register(running, TaskOutput::open(has_caller.then(|| work.key_uuid.clone())));
     let active = context.active.register(work, None, app);
     active.start(start_ms);
     let (output, app_deleted) = (registration.output.clone(), registration.app_deleted.clone());
@@ -139,10 +144,8 @@ impl TaskRun<'_> {
         let scheduled_time = Lineage::of(&self.job.work).scheduled_time();
         init_env.extend(scheduled_time.map(|time| ("WHISP_SCHEDULED_TIME".to_owned(), time.to_owned())));
         let work = AcceptedWork { init_env, ..self.job.work.clone() };
-        let output = self.output.clone();
-        let tee: OutputSink = Box::new(move |stream, bytes| output.write(stream, bytes));
         let Task { process, command, .. } = self.task;
-        let command = AppCommand { process, command, task: Some(work.activation_id), tee: Some(tee) };
+        let command = AppCommand { process, command, task: Some(work.activation_id), tee: Some(self.output.tee()) };
         self.launcher.start_command(&work, self.app, lease, command).await
     }
 
@@ -220,6 +223,9 @@ impl TaskRun<'_> {
         let mut record = record::record(work, self.app, outcome.response(self.task), &times);
         record.annotations.set(annotation::NODE, context.groups.node().0);
         record.annotations.set(annotation::OUTPUT_BYTES, self.output.written());
+        if self.output.is_stdout_masked() {
+            record.annotations.set(MASKED, true);
+        }
         if let Some(code) = outcome.exit_code() {
             record.annotations.set(annotation::EXIT_CODE, json!(code));
         }

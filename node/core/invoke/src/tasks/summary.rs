@@ -9,6 +9,9 @@ use protocol::{
 use serde::{Deserialize, de::DeserializeOwned};
 pub use whisp_public_api::bodies::tasks::{TaskState, TaskSummary};
 
+/// The annotation of a task in whose stdout a secret was replaced.
+pub(super) const MASKED: &str = "stdoutMasked";
+
 pub(crate) fn state_of(record: &Activation) -> TaskState {
     let is_marked = |key: &str| annotated(record, key) == Some(true);
     match record.response.status {
@@ -50,6 +53,7 @@ pub(crate) fn ended(record: &Activation) -> Option<TaskSummary> {
         next_attempt: annotated(record, NEXT_ATTEMPT),
         node: annotated(record, annotation::NODE).map(NodeId),
         output_bytes: annotated(record, annotation::OUTPUT_BYTES).unwrap_or(0),
+        is_stdout_masked: annotated(record, MASKED) == Some(true),
     })
 }
 

@@ -7,6 +7,13 @@ use crate::logs::{LogMask, MaskFilter, Stream};
 
 const TAIL_BYTES: usize = 8 << 10;
 
+/// Gets what a process writes, but not the node's notes.
+pub struct Tee {
+    pub masked: OutputSink,
+    /// What it gets has secrets, and must not be stored.
+    pub unmasked: OutputSink,
+}
+
 #[derive(Default)]
 pub(super) struct AppOutput {
     filters: [MaskFilter; 2],
@@ -17,8 +24,7 @@ pub(super) struct AppOutput {
 struct MaskedOutput {
     /// Set while the process runs.
     sink: Option<OutputSink>,
-    /// Gets what the process writes, but not the node's notes.
-    tee: Option<OutputSink>,
+    tee: Option<Tee>,
     tail: VecDeque<u8>,
 }
 
@@ -27,12 +33,15 @@ impl AppOutput {
         self.filters.iter_mut().for_each(|filter| filter.mask = Some(Arc::clone(mask)));
     }
 
-    pub fn open(&mut self, sink: OutputSink, tee: Option<OutputSink>) {
+    pub fn open(&mut self, sink: OutputSink, tee: Option<Tee>) {
         self.masked.tee = tee;
         self.masked.sink = Some(sink);
     }
 
     pub fn write(&mut self, stream: Stream, bytes: &[u8]) {
+        if let Some(tee) = &mut self.masked.tee {
+            (tee.unmasked)(stream, bytes);
+        }
         self.filters[stream as usize].write(bytes, &mut |bytes| self.masked.write(stream, bytes));
     }
 
@@ -68,7 +77,7 @@ impl AppOutput {
 impl MaskedOutput {
     fn write(&mut self, stream: Stream, bytes: &[u8]) {
         if let Some(tee) = &mut self.tee {
-            tee(stream, bytes);
+            (tee.masked)(stream, bytes);
         }
         self.log(stream, bytes);
     }

@@ -20,7 +20,8 @@ const MAX_PARTIAL_LINE: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// Each stream goes to this program's own. A pipe or a file gets the exact bytes.
+    /// Each stream goes to this program's own. A pipe or a file gets the exact bytes. The host leaves secrets in stdout
+    /// for the key that started the task.
     Streams,
     /// Both go to stderr, as text.
     Log,
@@ -30,7 +31,10 @@ pub(crate) enum Destination {
 pub(crate) struct Follower {
     id: String,
     offset: u64,
+    destination: Destination,
     has_gap: bool,
+    /// Whether masking has changed what a pipe or a file got as stdout.
+    is_altered: bool,
     has_explained_wait: bool,
     stdout: Printer,
     stderr: Printer,
@@ -45,7 +49,9 @@ impl Follower {
         Self {
             id: id.to_owned(),
             offset: 0,
+            destination,
             has_gap: false,
+            is_altered: false,
             has_explained_wait: false,
             stdout,
             stderr: Printer::new(stderr(), destination),
@@ -56,8 +62,9 @@ impl Follower {
     /// It can be repeated after a failed request.
     pub fn poll(&mut self, host: &Host) -> Result<Option<TaskSummary>, Error> {
         let route = super::route(host).join(&self.id).join("output").query("offset", self.offset);
-        let page: TaskOutput = host.client.get_as(&route)?;
+        let page: TaskOutput = host.client.get_as(&route.query("exact", self.destination == Destination::Streams))?;
         self.offset = page.offset;
+        self.is_altered = page.masked && !self.stdout.is_text;
         if page.gap && !std::mem::replace(&mut self.has_gap, true) {
             output::warning("some of the task's output is no longer available, so what is shown is incomplete");
         }
@@ -70,6 +77,12 @@ impl Follower {
             io::ErrorKind::BrokenPipe => Error::OutputClosed,
             _ => Error::Failed(format!("cannot print the task's output: {error}")),
         })?;
+        if self.is_altered && !self.has_gap {
+            output::error(
+                "the output is not exact, because `***` has replaced a secret in it; only the key that starts a task \
+                 with `whisp app run` gets the exact stdout, until a minute after its end",
+            );
+        }
         Ok(page.done.then_some(page.task))
     }
 
@@ -93,9 +106,9 @@ impl Follower {
         }
     }
 
-    /// Whether some output could not be printed.
-    pub(super) fn has_gap(&self) -> bool {
-        self.has_gap
+    /// Whether some output could not be printed, or not as the command wrote it.
+    pub(super) fn is_inexact(&self) -> bool {
+        self.has_gap || self.is_altered
     }
 
     fn print(&mut self, page: &TaskOutput) -> io::Result<()> {

@@ -4,7 +4,7 @@ use super::*;
 use crate::{backlog::record_if_lost, job::fixtures::work};
 
 async fn read(output: &TaskOutput, offset: u64) -> OutputPage {
-    output.read(OutputRead { offset, sets_pace: true }, Duration::ZERO).await
+    output.read(OutputRead { offset, sets_pace: true }, None, Duration::ZERO).await.0
 }
 
 fn bytes_of(page: &OutputPage, stream: OutputStream) -> Vec<u8> {
@@ -18,7 +18,7 @@ fn recorded(output: &TaskOutput, limit: usize) -> OutputPage {
 
 #[tokio::test]
 async fn a_read_continues_at_any_offset_and_reports_what_was_dropped() {
-    let output = TaskOutput::open();
+    let output = TaskOutput::open(None);
     output.write(Stream::Stdout, b"a\xff\r");
     output.write(Stream::Stderr, b"err");
     let page = read(&output, 1).await;
@@ -35,7 +35,7 @@ async fn a_read_continues_at_any_offset_and_reports_what_was_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn the_command_waits_for_a_slow_follower_but_not_for_one_that_has_left() {
-    let (output, is_held) = (TaskOutput::open(), Cell::new(false));
+    let (output, is_held) = (TaskOutput::open(None), Cell::new(false));
     let is_held_after = async |time: Duration| {
         tokio::time::sleep(time).await;
         is_held.get()
@@ -57,7 +57,7 @@ async fn the_command_waits_for_a_slow_follower_but_not_for_one_that_has_left() {
 
 #[test]
 fn a_record_has_the_last_lines_and_says_if_they_are_not_the_whole_output() {
-    let output = TaskOutput::open();
+    let output = TaskOutput::open(None);
     output.write(Stream::Stdout, b"one\n\n  t: ");
     output.write(Stream::Stderr, b"err\n");
     output.write(Stream::Stdout, b"wo\nlast");
@@ -76,9 +76,9 @@ fn a_record_has_the_last_lines_and_says_if_they_are_not_the_whole_output() {
 #[tokio::test(start_paused = true)]
 async fn only_a_read_after_the_end_shows_that_the_follower_is_still_there() {
     for reads_again in [false, true] {
-        let output = TaskOutput::open();
+        let output = TaskOutput::open(None);
         let follower = async {
-            output.read(OutputRead { offset: 0, sets_pace: true }, Duration::from_secs(2)).await;
+            output.read(OutputRead { offset: 0, sets_pace: true }, None, Duration::from_secs(2)).await;
             if reads_again {
                 read(&output, 0).await;
             }
@@ -89,4 +89,18 @@ async fn only_a_read_after_the_end_shows_that_the_follower_is_still_there() {
         };
         assert_eq!(tokio::join!(follower, end).1, reads_again);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_command_waits_for_its_caller_although_another_follower_is_ahead() {
+    let output = TaskOutput::open(Some("caller".to_owned()));
+    let read_as = async |key, offset| output.read(OutputRead { offset, sets_pace: true }, key, Duration::ZERO).await.1;
+    let is_held = || output.0.borrow().awaits_follower();
+    output.write_unmasked(Stream::Stdout, &vec![0; 2 * MAX_LAG]);
+    output.write(Stream::Stdout, b"***");
+    assert!(is_held() && output.is_stdout_masked());
+    assert!(read_as(Some("caller"), 0).await);
+    assert!(!read_as(Some("other"), 3).await && is_held());
+    tokio::time::sleep(FOLLOWER_TIMEOUT).await;
+    assert!(!read_as(None, 3).await && !is_held());
 }
