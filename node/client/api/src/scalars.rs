@@ -1,7 +1,8 @@
 //! Reads the values that users write, whether in a manifest, a parameter file or a flag.
 //!
-//! Two rules hold for all of them. A number keeps every digit on its way to the host. And a value gets a warning if it
-//! would not print as it was written, because its author has then probably meant text: a version, an ID, a postal code.
+//! Two rules hold for all of them. A number keeps every digit on its way to the host. And an unquoted value stays text
+//! unless it is plainly something else, because `NO`, `01234` and `81234e5` are a country, a postal code and a commit. JSON
+//! documents keep their types, and the names `wsk` and `wskdeploy` keep their readings.
 //!
 //! A [`Value`] rounds numbers to 64 bits. serde_json's feature against that would also change how the node in this binary
 //! parses JSON, so [`parse`] uses the feature's own technique for just those numbers that need it: it wraps their text in
@@ -10,14 +11,37 @@
 
 use std::{borrow::Cow, ops::Range, sync::LazyLock};
 
+use regex::Regex;
 use serde_json::{Number, Value, value::RawValue};
 
 use crate::{
-    problem::Problem,
+    platform,
     yaml::{Content, Node, plain_value},
 };
 
 static NUMBER_KEY: LazyLock<String> = LazyLock::new(|| format!("number-{:032x}", rand::random::<u128>()));
+
+/// An exponent needs a point or a sign, which no hash has.
+static DECIMAL: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"^-?((0|[1-9][0-9]*)([eE][+-][0-9]+)?|(0|[1-9][0-9]*)?\.[0-9]+([eE][+-]?[0-9]+)?)$")
+        .expect("the pattern is valid")
+});
+
+/// Whether the unquoted `text`, in YAML or as a whole argument, stays text although YAML 1.1 or JSON gives it a type.
+pub fn stays_text(text: &str) -> bool {
+    let is_retyped = match plain_value(text) {
+        Value::Bool(_) => !text.eq_ignore_ascii_case("true") && !text.eq_ignore_ascii_case("false"),
+        Value::Number(_) => !DECIMAL.is_match(text),
+        // JSON also has numbers beyond the range of a float, such as `1e999`.
+        _ => text.parse::<f64>().is_ok() && !DECIMAL.is_match(text),
+    };
+    is_retyped && !platform::is_wsk()
+}
+
+/// What a word that [`stays_text`], such as `yes` or `off`, means as the value of a setting.
+pub fn switch(word: &str) -> Option<bool> {
+    plain_value(word).as_bool().filter(|_| stays_text(word))
+}
 
 /// Parses JSON, and keeps every digit of its numbers.
 ///
@@ -38,7 +62,7 @@ pub fn parse(json: &str) -> Result<Value, serde_json::Error> {
     serde_json::from_str(&(wrapped + &json[copied..]))
 }
 
-/// The value of an unquoted YAML scalar, with every digit of a decimal number.
+/// The value of an unquoted YAML scalar that is known to be no text, with every digit of a decimal number.
 pub fn parse_plain(text: &str) -> Value {
     let value = plain_value(text);
     if !value.is_f64() {
@@ -52,16 +76,13 @@ pub fn parse_plain(text: &str) -> Value {
     if serde_json::from_str::<&RawValue>(&json).is_ok() && loses_digits(&json) { wrap(&json) } else { value }
 }
 
-/// The value of a YAML document, without expanding variables. Adds a warning for each [`surprise`].
-pub fn parse_yaml(node: &Node, warnings: &mut Vec<Problem>) -> Value {
+/// The value of a YAML document, without expanding variables.
+pub fn parse_yaml(node: &Node) -> Value {
     match &node.content {
-        Content::Plain(text) => {
-            warnings.extend(surprise(text).map(|surprise| node.at.problem(format!("this value {surprise}"))));
-            parse_plain(text)
-        }
-        Content::Text(text) => text.as_str().into(),
-        Content::List(items) => items.iter().map(|item| parse_yaml(item, warnings)).collect(),
-        Content::Map(entries) => entries.iter().map(|it| (it.key.clone(), parse_yaml(&it.value, warnings))).collect(),
+        Content::Plain(text) if !stays_text(text) => parse_plain(text),
+        Content::Plain(text) | Content::Text(text) => text.as_str().into(),
+        Content::List(items) => items.iter().map(parse_yaml).collect(),
+        Content::Map(entries) => entries.iter().map(|it| (it.key.clone(), parse_yaml(&it.value))).collect(),
     }
 }
 
@@ -91,30 +112,6 @@ pub(crate) fn unwrap_numbers(json: String) -> String {
     parts.fold(first, |all, part| all + &part.replacen(r#""}"#, "", 1))
 }
 
-/// Why the unquoted scalar `text` may not be what its author has meant. It continues a subject such as "this value", and
-/// does not show the value, which may be a secret.
-pub fn surprise(text: &str) -> Option<String> {
-    let reading = match plain_value(text) {
-        Value::Bool(_) if !["true", "false"].contains(&text.to_lowercase().as_str()) => "a boolean",
-        Value::Number(number) if !prints_as(&number, text) => match text.trim_start_matches('-').as_bytes() {
-            [b'+', ..] => "a number without its plus sign",
-            [b'0', second, ..] if second.is_ascii_digit() => "a number without its leading zero",
-            _ if !is_same_number(text, &number.to_string()) && number.is_f64() => "a number that most languages round",
-            [.., b'0'] if text.contains('.') && !text.contains(['e', 'E']) => "a number without its trailing zero",
-            _ => "a number that prints differently",
-        },
-        _ => return None,
-    };
-    Some(format!("is read as {reading}; quote it if it is text"))
-}
-
-/// The warning for the first [`surprise`] in `json`, which is the value of `key`.
-pub fn warning_for_json(key: &str, json: &str) -> Option<String> {
-    let (range, surprise) = numbers(json).find_map(|range| Some((range.clone(), surprise(&json[range])?)))?;
-    let subject = if range.len() == json.trim().len() { "the value of" } else { "a value in" };
-    Some(format!("{subject} `{}` {surprise}", protocol::spelling::shown(key)))
-}
-
 /// Whether two decimal numbers are equal, such as `1.10` and `11e-1`.
 pub fn is_same_number(left: &str, right: &str) -> bool {
     let normalized = |text: &str| {
@@ -128,14 +125,6 @@ pub fn is_same_number(left: &str, right: &str) -> bool {
         (!significant.is_empty()).then(|| (text.starts_with('-'), significant, exponent))
     };
     normalized(left) == normalized(right)
-}
-
-fn prints_as(number: &Number, text: &str) -> bool {
-    // Languages differ in when they use an exponent.
-    let float = number.as_f64().filter(|_| number.is_f64());
-    let is_exact =
-        |float: f64| float.fract() != 0.0 && [format!("{float}"), format!("{float:e}")].contains(&text.to_owned());
-    number.to_string() == text || float.is_some_and(is_exact)
 }
 
 /// Whether a [`Value`] would change the digits of the JSON number `text`.
@@ -179,29 +168,23 @@ mod tests {
     fn json_and_yaml_keep_every_digit() {
         let json = r#"{"a":[89490200001234567890,1.10,-0.1234567890123456789012],"b":"1.10 \" 2.20","c":7}"#;
         assert_eq!(to_string(&parse(json).unwrap()), json);
-        for (text, json) in [("+89_490200001234567890", "89490200001234567890"), (".50", "0.50"), ("010", "8")] {
+        for (text, json) in [("+89_490200001234567890", "89490200001234567890"), (".50", "0.50")] {
             assert_eq!(to_string(&parse_plain(text)), json);
         }
     }
 
     #[test]
-    fn only_a_value_that_prints_differently_is_a_surprise() {
-        for (text, reading) in [
-            ("NO", "a boolean"),
-            ("01234", "leading zero"),
-            ("+4930123456", "plus sign"),
-            ("1.10", "trailing zero"),
-            ("89490200001234567890", "round"),
-            ("100000000000000000000000", "prints differently"),
-            ("12e3", "prints differently"),
-            ("0x1f", "prints differently"),
-        ] {
-            assert!(surprise(text).unwrap().contains(reading), "{text}: {:?}", surprise(text));
+    fn only_plain_booleans_and_decimals_are_no_text() {
+        let read = |text: &str| to_string(&parse_yaml(&crate::yaml::parse("f", text).unwrap()));
+        for text in
+            ["NO", "y", "off", "01234", "089", "00.5", "81234e5", "1E5", "1e999", "+4930123456", "0x1f", "1_000", "1."]
+        {
+            assert_eq!(read(text), format!("\"{text}\""));
         }
-        for text in ["True", "0", "-7", "100", "1.0", "0.00001", "1e-3", "3.14", "18446744073709551615", "1.2.3", "~"] {
-            assert_eq!(surprise(text), None, "{text}");
+        for text in ["true", "null", "0", "-7", "1.10", "0.5", "89490200001234567890"] {
+            assert_eq!(read(text), text);
         }
-        assert!(warning_for_json("k", r#"{"a": ["1.10", 2.50]}"#).unwrap().starts_with("a value in `k` is read as"));
+        assert_eq!(read("[False, ~, .5, 1e-3, 1.5e3]"), "[false,null,0.5,0.001,1500.0]");
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! YAML as a tree whose nodes know their location.
 //!
 //! Deserializing into structs would stop at the first error and lose the text of scalars, which turns the version `1.10`
-//! into `1.1`. Plain scalars are typed by YAML 1.1, as in wskdeploy.
+//! into `1.1`. Plain settings are typed by YAML 1.1, as in wskdeploy; [`crate::scalars`] types the user's own values.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,10 @@ use std::{
 use serde_json::{Number, Value};
 use serde_saphyr::granit_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
 
-use crate::problem::{Location, Problem};
+use crate::{
+    platform,
+    problem::{Location, Problem},
+};
 
 /// Stays below the 128 levels to which responses are parsed.
 const MAX_DEPTH: usize = 100;
@@ -70,7 +73,7 @@ impl Node {
     }
 }
 
-/// The value of an unquoted scalar. Source: go-yaml/yaml v2 `resolve.go`.
+/// The value of an unquoted setting, such as `web: yes`. Source: go-yaml/yaml v2 `resolve.go`.
 pub fn plain_value(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
@@ -86,6 +89,10 @@ fn number(text: &str) -> Option<Number> {
     }
     let text = text.replace('_', "");
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
+    // Only wskdeploy reads a leading zero as octal.
+    if matches!(unsigned.as_bytes(), [b'0', b'0'..=b'9', ..]) && !platform::is_wsk() {
+        return None;
+    }
     let prefixes = [("0x", 16), ("0X", 16), ("0b", 2), ("0o", 8), ("0", 8), ("", 10)];
     let (digits, radix) = prefixes.iter().find_map(|(prefix, radix)| Some((unsigned.strip_prefix(prefix)?, *radix)))?;
     let digits = if unsigned == "0" { unsigned } else { digits };

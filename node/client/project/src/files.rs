@@ -175,8 +175,7 @@ impl ProjectFiles {
         let deployment_file = deployment.map(|path| path.to_string_lossy().into_owned());
         paths.extend(defaults.iter().chain(&self.deployment).chain(&self.param_file).cloned());
 
-        let mut warnings = Vec::from_iter(difference);
-        let (deployment, params) = (deployment.map(|path| read_yaml(path)).transpose(), self.params(&mut warnings));
+        let (deployment, params) = (deployment.map(|path| read_yaml(path)).transpose(), self.params());
         let (manifest_node, deployment, params) = match (manifest_node, deployment, params) {
             (Ok(manifest), Ok(deployment), Ok(params)) => (manifest, deployment, params),
             (first, second, third) => {
@@ -194,7 +193,7 @@ impl ProjectFiles {
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         reading.project.directory = real_root;
         reading.project.deployment_file = deployment_file;
-        reading.project.warnings.splice(0..0, warnings);
+        reading.project.warnings.splice(0..0, difference);
         match purpose {
             Purpose::Deploy | Purpose::ListFiles => reading.project.warnings.extend(self.joined_params()),
             // The next word may be `--dry-run`, and nothing else would stop the deletion.
@@ -265,12 +264,12 @@ impl ProjectFiles {
         })
     }
 
-    fn params(&self, warnings: &mut Vec<Problem>) -> Result<BTreeMap<String, Param>, Problem> {
+    fn params(&self) -> Result<BTreeMap<String, Param>, Problem> {
         let mut params = BTreeMap::new();
         if let Some(path) = &self.param_file {
             let name = path.to_string_lossy();
             let at = Location::whole(&name);
-            let Value::Object(members) = read_parameters(path, &name, warnings)? else {
+            let Value::Object(members) = read_parameters(path, &name)? else {
                 return Err(at.problem("a parameter file must hold one object, such as {\"KEY\": \"VALUE\"}"));
             };
             params.extend(members.into_iter().map(|(key, value)| (key, Param::from_file(value, at.clone()))));
@@ -313,13 +312,10 @@ pub(crate) fn read_api(path: &Path, name: &str) -> Result<Value, Problem> {
 }
 
 /// Reads JSON or YAML without expanding variables. Problems call the file `name`.
-fn read_parameters(path: &Path, name: &str, warnings: &mut Vec<Problem>) -> Result<Value, Problem> {
+fn read_parameters(path: &Path, name: &str) -> Result<Value, Problem> {
     let text = read_text(path, name)?;
-    let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(&text) else {
-        return Ok(scalars::parse_yaml(&yaml::parse(name, &text)?, warnings));
-    };
-    let at = Location::whole(name);
-    let surprises = members.iter().filter_map(|(key, value)| scalars::warning_for_json(key, value.get()));
-    warnings.extend(surprises.map(|warning| at.problem(warning)));
-    scalars::parse(&text).map_err(|error| at.problem(error.to_string()))
+    if serde_json::from_str::<&RawValue>(&text).is_err() {
+        return Ok(scalars::parse_yaml(&yaml::parse(name, &text)?));
+    }
+    scalars::parse(&text).map_err(|error| Location::whole(name).problem(error.to_string()))
 }

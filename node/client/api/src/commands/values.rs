@@ -51,7 +51,8 @@ pub trait Flags {
 pub struct Parameters;
 
 impl Flags for Parameters {
-    const PAIR: Flag = ("param", 'p', "Set a parameter; VALUE is JSON if it parses as JSON, and otherwise a string");
+    const PAIR: Flag =
+        ("param", 'p', "Set a parameter; VALUE is a decimal number or other JSON, and otherwise a string");
     const FILE: Flag = ("param-file", 'P', "Read parameters from a JSON object in FILE");
 }
 
@@ -169,7 +170,8 @@ fn parse_pair(key: &str, text: &str) -> Result<(String, Box<RawValue>), Error> {
     // wsk puts quotes around text that is not JSON, so scripts rely on escapes such as `\n`. Text with which that
     // fails, such as `C:\dir`, is taken literally, unless it is evidently JSON with a mistake.
     let value = match (serde_json::from_str(text), serde_json::from_str::<String>(&format!("\"{text}\""))) {
-        (Ok(json), _) => read_json(key, json),
+        _ if scalars::stays_text(text.trim()) => raw(text),
+        (Ok(json), _) => compact(json),
         (Err(_), Ok(unescaped)) => raw(unescaped),
         (Err(error), _) if text.trim_start().starts_with(['{', '[']) && text.contains('"') => {
             return Err(Error::Failed(format!("The value of '{key}' is not valid JSON: {error}")));
@@ -186,11 +188,10 @@ fn read_file(path: &Path) -> Result<Values, Error> {
         let problem = if error.is_data() { "it is another JSON value".to_owned() } else { error.to_string() };
         Error::Failed(format!("File '{}' must hold a JSON object: {problem}", path.display()))
     })?;
-    Ok(members.into_iter().map(|(key, value)| (key.clone(), read_json(&key, value))).collect())
+    Ok(members.into_iter().map(|(key, value)| (key, compact(value))).collect())
 }
 
-fn read_json(key: &str, json: &RawValue) -> Box<RawValue> {
-    scalars::warning_for_json(key, json.get()).into_iter().for_each(output::warning);
+fn compact(json: &RawValue) -> Box<RawValue> {
     // White space would count toward the host's size limits.
     RawValue::from_string(protocol::json::compact(json.get()).into_owned()).unwrap_or_else(|_| json.to_owned())
 }
@@ -220,6 +221,10 @@ mod tests {
             ("{ \"a\": [1, \"x y\"] }", r#"{"a":[1,"x y"]}"#),
             ("\"5\"", r#""5""#),
             ("007", r#""007""#),
+            ("81234e5", r#""81234e5""#),
+            ("1234e567", r#""1234e567""#),
+            ("[81234e5]", "[81234e5]"),
+            ("1e-3", "1e-3"),
             ("", r#""""#),
             ("[draft] title", r#""[draft] title""#),
             (r"a\nb", r#""a\nb""#),

@@ -8,10 +8,10 @@ fn read(text: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn plain_scalars_follow_yaml_1_1() {
+fn plain_settings_follow_yaml_1_1_without_octal_numbers() {
     let text = "[0, -7, 010, 089, 0x1f, 1_000, 1.50, .5, 1e3, no, On, ~, 1.2.3, -inf, 1e999, 0+1, '1', !!str 2, 1:30]";
     let expected = json!([
-        0, -7, 8, 89.0, 31, 1000, 1.5, 0.5, 1000.0, false, true, null, "1.2.3", "-inf", "1e999", "0+1", "1", "2",
+        0, -7, "010", "089", 31, 1000, 1.5, 0.5, 1000.0, false, true, null, "1.2.3", "-inf", "1e999", "0+1", "1", "2",
         "1:30"
     ]);
     assert_eq!(read(text), Ok(expected));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use protocol::annotations::{BINDING, EXEC, FEED, REQUIRE_WHISK_AUTH};
 use serde_json::{Map, Value};
 use whisp_client::scalars;
+use whisp_public_api::settings;
 
 use super::{
     Purpose, Reader,
@@ -158,10 +159,10 @@ impl Reader<'_> {
         let (key, written) = (&entry.key, declaration.value.or(declaration.default));
         let value = match self.context.params.get_mut(key) {
             Some(param) => {
-                let was_text = written.is_some_and(|node| node.to_json().is_string());
+                let was_text = written.is_some_and(|node| scalars::parse_yaml(node).is_string());
                 match param.take() {
                     Value::String(text) if !param.is_from_file && declaration.kind.is_none() && !was_text => {
-                        Some(self.argument(key, text))
+                        Some(argument(text))
                     }
                     value => Some(value),
                 }
@@ -187,16 +188,6 @@ impl Reader<'_> {
                     .ok()
             }
         }
-    }
-
-    /// The value of `--param key text`, which is JSON if it parses as JSON.
-    fn argument(&mut self, key: &str, text: String) -> Value {
-        let Ok(value) = scalars::parse(&text) else { return Value::String(text) };
-        let warning = scalars::warning_for_json(key, &text).map(|warning| Location::whole("--param").problem(warning));
-        // One flag sets every input of its name.
-        let warnings = &mut self.reading.project.warnings;
-        warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
-        value
     }
 
     /// `value`, or `default` if that is missing or has an unset variable.
@@ -227,9 +218,7 @@ impl Reader<'_> {
     /// The value with the variables in all its strings expanded. A string that fails stays as it is.
     fn value(&mut self, node: &Node, failures: &mut Failures) -> Value {
         match &node.content {
-            Content::Plain(text) if !plain_value(text).is_string() => {
-                scalars::parse_yaml(node, &mut self.reading.project.warnings)
-            }
+            Content::Plain(text) if !plain_value(text).is_string() => scalars::parse_yaml(node),
             Content::Plain(text) | Content::Text(text) => self.expand(text).unwrap_or_else(|error| {
                 failures.push((node.at.clone(), error));
                 text.as_str().into()
@@ -256,7 +245,7 @@ impl Reader<'_> {
         let (mut annotations, mut lines) = (Map::new(), Lines::new());
         for Entry { key, at, value } in merged.into_values() {
             let mut failures = Failures::new();
-            let value = self.value(value, &mut failures);
+            let value = as_setting(key, value, self.value(value, &mut failures));
             if value.is_array() || value.is_object() {
                 self.keep_as_text(&mut failures);
             }
@@ -298,6 +287,18 @@ impl Reader<'_> {
             self.reading.problems.truncate(count);
         }
     }
+}
+
+/// The value of `--param KEY text`.
+fn argument(text: String) -> Value {
+    scalars::parse(&text).ok().filter(|_| !scalars::stays_text(text.trim())).unwrap_or(Value::String(text))
+}
+
+/// Makes `yes` and `no` booleans in an annotation that Whisp interprets, unless `node` has them in quotes.
+fn as_setting(key: &str, node: &Node, value: Value) -> Value {
+    let is_setting = settings::ALL.iter().any(|setting| setting.name == key);
+    let is_quoted = matches!(&node.content, Content::Text(text) if value == *text);
+    value.as_str().filter(|_| is_setting && !is_quoted).and_then(scalars::switch).map_or(value, Value::Bool)
 }
 
 /// wskdeploy takes a mapping with only [`INPUT_KEYS`] as a declaration and any other as an object. A declaration with a

@@ -120,11 +120,29 @@ project:
     assert_eq!(inputs(&project, "p"), json!({ "WHO": "env", "url": "https://eu.env", "count": 3 }));
     let expected = json!({
         "empty": "", "typed": 0, "word": "json", "zip": "01230", "port": 8080, "text": "8080", "fallback": 1.5,
-        "optional": "", "parsed": { "a": [null] }, "wrapped": { "type": "car" }, "country": false,
+        "optional": "", "parsed": { "a": [null] }, "wrapped": { "type": "car" }, "country": "no",
         "object": { "host": "https://eu.env", "list": ["env", 1], "init": true },
     });
     assert_eq!(inputs(&project, "t"), expected);
-    assert_eq!(lines(&project.warnings), ["m:21:22: this value is read as a boolean; quote it if it is text"]);
+    assert!(project.warnings.is_empty());
+}
+
+#[test]
+fn yes_and_no_are_booleans_only_in_settings() {
+    let annotations = "{final: yes, require-whisk-auth: on, raw-http: no, country: NO}";
+    let inputs_text = "{a: yes, b: {type: boolean, value: yes}, c: {type: float, value: 1e3}, d: [01234], e: 1}";
+    let action = format!("{{code: x, runtime: nodejs, web: yes, annotations: {annotations}, inputs: {inputs_text}}}");
+    let case = Case { params: &[("e", "81234e5")], ..Case::default() };
+    let project = case.project(&format!("packages: {{p: {{actions: {{f: {action}}}}}}}"));
+    assert_eq!(inputs(&project, "p/f"), json!({ "a": "yes", "b": true, "c": 1000.0, "d": ["01234"], "e": "81234e5" }));
+    let read = ["web-export", "final", "require-whisk-auth", "raw-http", "country"];
+    let read = read.map(|key| project.entities[1].annotations[key].clone());
+    assert_eq!(json!(read), json!([true, true, true, false, "NO"]));
+
+    let trigger = "{feed: /whisk.system/messaging/kafkaFeed, inputs: {isJSONData: yes, topic: no}}";
+    let project = Case::default().project(&format!("packages: {{p: {{triggers: {{t: {trigger}}}}}}}"));
+    let crate::project::Spec::Trigger(Some(feed)) = &project.entities[1].spec else { panic!("no feed") };
+    assert_eq!(json!(feed.inputs), json!({ "isJSONData": true, "topic": "no" }));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use protocol::{annotations::ORDERED, ordering::rule::KeyPointer};
 use serde_json::{Map, Value};
+use whisp_client::scalars;
 
 use super::{
     Reader,
@@ -12,6 +13,29 @@ use crate::{
     project::{DEFAULT_PACKAGE, Entity, Feed, Spec, arguments},
     yaml::{Entry, Node, plain_value},
 };
+
+/// The inputs of built-in feeds that are settings, in which `yes` and `no` are booleans.
+const FEED_SWITCHES: [&str; 10] = [
+    "deleteAfterFire",
+    "includeExisting",
+    "includeValue",
+    "isBinaryKey",
+    "isBinaryValue",
+    "isJSONData",
+    "pathStyle",
+    "rawBody",
+    "strict",
+    "tls",
+];
+
+fn with_switches(mut inputs: Map<String, Value>) -> Map<String, Value> {
+    for (_, value) in inputs.iter_mut().filter(|(key, _)| FEED_SWITCHES.contains(&key.as_str())) {
+        if let Some(is_on) = value.as_str().and_then(scalars::switch) {
+            *value = is_on.into();
+        }
+    }
+    inputs
+}
 
 impl Reader<'_> {
     pub(super) fn trigger(&mut self, entry: &Entry) {
@@ -24,7 +48,11 @@ impl Reader<'_> {
         let (parameters, feed) = match fields.get("feed").or(fields.get("source")) {
             Some(node) => {
                 let action = self.reference(Some(node), DEFAULT_PACKAGE);
-                let feed = action.map(|action| Feed { action, inputs: arguments(&inputs), inherited: Map::new() });
+                let feed = action.map(|action| Feed {
+                    action,
+                    inputs: with_switches(arguments(&inputs)),
+                    inherited: Map::new(),
+                });
                 (self.inputs(fields.get("parameters"), &Target::None), feed)
             }
             None => {

@@ -1,5 +1,6 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use whisp_client::scalars;
 
 use super::{write::Mapping, *};
 
@@ -14,6 +15,16 @@ fn long_keys_read_back() {
     inner.set(&key, value.clone());
     mapping.nest(&key, inner);
     assert_eq!(read(&mapping.to_yaml()), Ok(json!({ &key: { &key: value } })));
+}
+
+#[test]
+fn exported_values_keep_their_types() {
+    let value = scalars::parse(r#"["NO", "01234", "81234e5", 81234e5, 1e21, -1e300, 1e-7, 1.10, false]"#).unwrap();
+    let mut mapping = Mapping::default();
+    mapping.set("a", value.clone());
+    assert_eq!(scalars::parse_yaml(&parse("f", &mapping.to_yaml()).unwrap())["a"], value);
+    mapping.set("b", scalars::parse("12345678901234567890123e5").unwrap());
+    assert!(mapping.to_yaml().ends_with("b: 12345678901234567890123e+5\n"));
 }
 
 proptest! {

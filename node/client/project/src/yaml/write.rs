@@ -1,6 +1,7 @@
 //! Writes YAML that reads the same under YAML 1.1 and 1.2, with keys in a chosen order.
 
 use serde_json::Value;
+use whisp_client::scalars;
 
 use super::plain_value;
 use crate::problem::is_invisible;
@@ -70,8 +71,10 @@ fn key_text(key: &str, separator: &str) -> String {
 }
 
 fn flow(value: &Value) -> String {
-    if let Some(number) = whisp_client::scalars::long_number(value) {
-        return number.to_owned();
+    if let Some(number) = scalars::number_text(value) {
+        // Without a point or a sign, an exponent would be read as text.
+        let is_marked = number.contains(['.', '+']) || number.trim_start_matches('-').contains('-');
+        return if is_marked { number.into_owned() } else { number.replace(['e', 'E'], "e+") };
     }
     match value {
         Value::String(text) => string(text),
