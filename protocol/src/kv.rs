@@ -73,6 +73,10 @@ pub enum Effect {
         by: i64,
         ttl_ms: Option<u64>,
     },
+    /// An existing key keeps its expiry, and a new one has none. From feature level 8.
+    Replace {
+        value: Bytes,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,7 +173,7 @@ impl Change {
     }
 
     pub fn value_bytes(&self) -> usize {
-        if let Effect::Put { value, .. } = &self.effect { value.len() } else { 0 }
+        if let Effect::Put { value, .. } | Effect::Replace { value } = &self.effect { value.len() } else { 0 }
     }
 
     /// Its cost for queues and batches, in bytes.
@@ -230,5 +234,7 @@ mod tests {
             01000000 010000000000000076 010600000000000000";
         assert_eq!(hex::encode(encode(&ShardOp::Kv(write.into()))), frozen.replace(' ', ""));
         assert_eq!(hex::encode(encode(&ShardReply::Kv(Err(Refusal::Forgotten)))), "01190000000100000005000000");
+        let replace = Effect::Replace { value: Bytes::from_static(b"v") };
+        assert_eq!(hex::encode(encode(&replace)), "0104000000010000000000000076");
     }
 }

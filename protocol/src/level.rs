@@ -12,6 +12,7 @@ use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
     entity::{Collection, Entity, Exec},
     feed::FeedOp,
+    kv::Effect,
     retry::{RetryOp, RetryTerms},
 };
 
@@ -258,6 +259,9 @@ impl ShardOp {
             Self::Delay(_) => crate::delay::LEVEL,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),
+            Self::Kv(write) if write.changes.iter().any(|it| matches!(it.effect, Effect::Replace { .. })) => {
+                FeatureLevel::V8
+            }
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::V3,
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::V2,
         }

@@ -18,6 +18,12 @@ async function values() {
     await state.putJson('js.json', { a: [1] }, { ttl: 600 });
     assert.deepEqual(await state.getJson('js.json'), { a: [1] });
     assert.ok(Math.abs((await state.getEntry('js.json')).expires - Date.now() - 600_000) < 120_000);
+    const expiry = async () => (await state.getEntry('js.window')).expires.getTime();
+    await state.update('js.window', () => 1, { ttl: 600 });
+    const first = await expiry();
+    assert.deepEqual([await state.update('js.window', (count) => count + 1), await expiry()], [2, first]);
+    await state.update('js.window', (count) => count + 1, { ttl: 6000 });
+    assert.ok(await expiry() > first + 5_000_000);
     for (const bytes of [Buffer.alloc(0), Buffer.alloc(1 << 20, Buffer.from([255, 0, 13, 10, 13, 10, 7]))]) {
         await state.put('js.bytes', bytes);
         assert.ok(bytes.equals(await state.getBytes('js.bytes')));

@@ -34,6 +34,11 @@ def values() -> None:
     state.put_json("py.json", {"a": [1]}, ttl=600)
     assert state.get_json("py.json") == {"a": [1]}
     assert abs(state.get_entry("py.json").expires - time.time() - 600) < 120
+    state.update("py.window", lambda _: 1, ttl=600)
+    first = state.get_entry("py.window").expires
+    assert (state.update("py.window", lambda count: count + 1), state.get_entry("py.window").expires) == (2, first)
+    state.update("py.window", lambda count: count + 1, ttl=6000)
+    assert state.get_entry("py.window").expires > first + 5000
     for value in (b"", b"\xff\x00\r\n\r\n\x07\x01" * (1 << 17)):
         state.put("py.bytes", value)
         assert state.get_bytes("py.bytes") == value

@@ -68,6 +68,25 @@ fn adobes_client_works_unchanged_in_an_action() {
 }
 
 #[test]
+fn a_key_expires_only_if_its_writer_says_so() {
+    const NEVER: &str = "253402300799999";
+    let node = start("");
+    let api = node.api();
+    let expiry_after = |api: &Api, path: &str| {
+        api.put(path, &json!(1)).expect(200);
+        api.get(&at("k")).headers["x-key-expires-ms"].clone()
+    };
+    let (named, node_fetch) = (at("k").replace("/_/", "/tester/"), api.with_header("User-Agent", "node-fetch/1.0"));
+    assert_eq!(expiry_after(&api, &at("k?ttl=keep")), NEVER);
+    assert_eq!(expiry_after(&api, &named), NEVER);
+    assert_eq!(expiry_after(&node_fetch, &at("k")), NEVER);
+    assert_ne!(expiry_after(&node_fetch, &named), NEVER, "this is how Adobe's client writes");
+    let asked = expiry_after(&api, &at("k?ttl=600"));
+    assert_eq!(expiry_after(&api, &at("k?ttl=keep")), asked);
+    api.put(&at("k?ttl=0"), &json!(1)).expect(400);
+}
+
+#[test]
 fn writes_are_conditional_atomic_durable_and_applied_once() {
     let mut node = start("");
     let (api, one) = (node.api(), json!(1));

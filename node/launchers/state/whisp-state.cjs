@@ -91,9 +91,7 @@ const state = {
     },
 
     async putJson(key, value, options) {
-        const text = JSON.stringify(value);
-        if (text === undefined) throw new TypeError(`A value of the type ${typeof value} cannot be stored as JSON.`);
-        return state.put(key, text, options);
+        return state.put(key, jsonOf(value), options);
     },
 
     async delete(key, options = {}) {
@@ -113,7 +111,8 @@ const state = {
             const entry = await state.getEntry(key);
             const value = await change(entry && JSON.parse(entry.text));
             try {
-                await state.putJson(key, value, { ...options, ...(entry ? { ifMatch: entry.etag } : { ifNoneMatch: '*' }) });
+                if (entry?.expires && options.ttl === undefined) await replace(key, jsonOf(value), entry.etag, entry.expires);
+                else await state.putJson(key, value, { ...options, ...(entry ? { ifMatch: entry.etag } : { ifNoneMatch: '*' }) });
                 return value;
             } catch (error) {
                 if (!(error instanceof ConditionFailedError) || attempt === UPDATE_ATTEMPTS) throw error;
@@ -142,6 +141,24 @@ const state = {
     },
 };
 
+/**
+ * Writes a key that has `etag`, and keeps its expiry.
+ *
+ * @param {string} key
+ * @param {string} text
+ * @param {string} etag
+ * @param {Date} expires
+ */
+async function replace(key, text, etag, expires) {
+    try {
+        await request('PUT', `${pathOf(key)}?ttl=keep`, conditionOf({ ifMatch: etag }), text);
+    } catch (error) {
+        // Below feature level 8, a cluster takes only whole seconds from now.
+        if (!(error instanceof StateError) || error.status !== 400 || error.inDoubt) throw error;
+        await state.put(key, text, { ifMatch: etag, ttl: Math.max(1, Math.round((expires.getTime() - Date.now()) / 1000)) });
+    }
+}
+
 // ---- arguments and results --------------------------------------------------------------------------------------
 
 /** @param {string} key */
@@ -164,7 +181,6 @@ function checkOptions(options, known) {
 /** @param {Options} options */
 function ttlOf({ ttl }) {
     if (ttl === undefined) return 'never';
-    // The node would take 0 for one day.
     if (!Number.isSafeInteger(ttl) || ttl < 1) throw new TypeError('The ttl must be a whole number of seconds, at least 1.');
     return ttl;
 }
@@ -194,6 +210,13 @@ function checkValue(value) {
     if (typeof value === 'string') return value;
     if (value instanceof Uint8Array) return Buffer.from(value);
     throw new TypeError('A value must be a string or a Uint8Array. Store anything else as JSON.');
+}
+
+/** @param {unknown} value */
+function jsonOf(value) {
+    const text = JSON.stringify(value);
+    if (text === undefined) throw new TypeError(`A value of the type ${typeof value} cannot be stored as JSON.`);
+    return text;
 }
 
 /** @param {number} by */

@@ -23,7 +23,7 @@ declare module '@whisp/state' {
         increment(key: string, by?: number, options?: Expiry & Condition): Promise<number>;
         /**
          * Replaces a JSON value with what `change` makes of it, and returns that. If another write comes between,
-         * `change` is called again, up to 50 times in all. As with `put`, the key no longer expires without `ttl`.
+         * `change` is called again, up to 50 times in all. Without `ttl`, the key keeps its expiry.
          */
         update<T>(key: string, change: (value: T | undefined) => T | Promise<T>, options?: Expiry): Promise<T>;
         /** The keys that begin with `prefix`, in order. They are read page by page, so this is not a snapshot. */

@@ -155,8 +155,7 @@ class State:
     def put_json(
         self, key: str, value: object, *, ttl: int | None = None, if_match: str = _UNSET, if_none_match: str = _UNSET
     ) -> str:
-        text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-        return self.put(key, text, ttl=ttl, if_match=if_match, if_none_match=if_none_match)
+        return self.put(key, _json(value), ttl=ttl, if_match=if_match, if_none_match=if_none_match)
 
     def delete(self, key: str, *, if_match: str = _UNSET, if_none_match: str = _UNSET) -> bool:
         """Returns whether the key existed."""
@@ -172,8 +171,8 @@ class State:
     def update(self, key: str, change: Callable[[Any], _T], *, ttl: int | None = None) -> _T:
         """Replaces a JSON value with what `change` makes of it, and returns that. An absent key is passed as None.
 
-        If another write comes between, `change` is called again, up to 50 times in all. As with `put`, the key no
-        longer expires without `ttl`.
+        If another write comes between, `change` is called again, up to 50 times in all. Without `ttl`, the key keeps
+        its expiry.
         """
         attempt = 0
         while True:
@@ -184,7 +183,10 @@ class State:
                 raise TypeError("The function that is passed to update must return the new value.")
             if_match, if_none_match = (_UNSET, "*") if entry is None else (entry.etag, _UNSET)
             try:
-                self.put_json(key, value, ttl=ttl, if_match=if_match, if_none_match=if_none_match)
+                if ttl is None and entry is not None and entry.expires is not None:
+                    _replace(key, _json(value), entry.etag, entry.expires)
+                else:
+                    self.put_json(key, value, ttl=ttl, if_match=if_match, if_none_match=if_none_match)
                 return value
             except ConditionFailedError:
                 if attempt == _UPDATE_ATTEMPTS:
@@ -215,6 +217,18 @@ class State:
 
 state = State()
 
+
+def _replace(key: str, text: str, etag: str, expires: float) -> None:
+    """Writes a key that has `etag`, and keeps its expiry."""
+    try:
+        _request("PUT", f"{_path(key)}?ttl=keep", _condition(etag, _UNSET), text.encode())
+    except StateError as error:
+        # Below feature level 8, a cluster takes only whole seconds from now.
+        if error.status != 400 or error.in_doubt:
+            raise
+        state.put(key, text, ttl=max(1, round(expires - time.time())), if_match=etag)
+
+
 # ---- arguments and results -------------------------------------------------------------------------------------
 
 
@@ -230,10 +244,13 @@ def _path(key: str) -> str:
 def _ttl(ttl: int | None) -> str:
     if ttl is None:
         return "never"
-    # The node would take 0 for one day.
     if not isinstance(ttl, int) or isinstance(ttl, bool) or ttl < 1:
         raise TypeError("The ttl must be a whole number of seconds, at least 1.")
     return str(int(ttl))
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def _addend(by: int) -> int:

@@ -37,8 +37,8 @@ use crate::api::{
 
 /// Follows `/api/v1`.
 pub(crate) const PATH: &str = "/state";
-/// Adobe's default for `PUT`.
-const DEFAULT_TTL_MS: u64 = 86_400_000;
+/// What Adobe's client expects of a `PUT` without a `ttl`, or with 0.
+const ADOBE_TTL_MS: u64 = 86_400_000;
 const MAX_BATCH_BODY: ByteSize = ByteSize::mib(2);
 
 /// Authenticates and routes a request. `path` follows [`PATH`].
@@ -98,7 +98,10 @@ async fn route(
         StateRoute::DeleteMatching => delete_matching(call, kv, depth).await,
         StateRoute::ListKeys => list(call, kv).await,
         StateRoute::GetValue => get(call, kv, name).await,
-        StateRoute::PutValue => put(call, kv, name, depth, body).await,
+        StateRoute::PutValue => {
+            let is_adobe = caller::is_adobes_client(call.headers(), namespace);
+            put(call, kv, name, is_adobe, depth, body).await
+        }
         StateRoute::Increment => increment(call, kv, name, depth, body).await,
         StateRoute::DeleteValue => delete(call, kv, name, depth).await,
         StateRoute::WriteBatch => batch(call, kv, depth, body).await,
@@ -132,12 +135,26 @@ async fn get(call: &Call, kv: &Kv, key: &str) -> Result<HttpResponse, ApiError> 
 }
 
 /// 200 · 412 · 413.
-async fn put(call: &Call, kv: &Kv, key: &str, depth: u8, body: &mut Body) -> Result<HttpResponse, ApiError> {
+async fn put(
+    call: &Call,
+    kv: &Kv,
+    key: &str,
+    is_adobe: bool,
+    depth: u8,
+    body: &mut Body,
+) -> Result<HttpResponse, ApiError> {
     let [ttl] = input::parameters(call, ["ttl"])?;
-    let ttl_ms = ttl.filter(|ttl| *ttl != "0").map_or(Ok(Some(DEFAULT_TTL_MS)), input::ttl_ms)?;
     let body = body.decoded(&call.caller.namespace, ByteSize(MAX_VALUE_BYTES as u64)).await?;
     // A slice would keep the connection's whole buffer alive in the cache of Raft entries.
-    let effect = Effect::Put { value: body.bytes.to_vec().into(), ttl_ms };
+    let value = body.bytes.to_vec().into();
+    let effect = match ttl {
+        Some("keep") => {
+            call.state.groups.require_level(FeatureLevel::V8, "ttl=keep needs")?;
+            Effect::Replace { value }
+        }
+        None | Some("0") if is_adobe => Effect::Put { value, ttl_ms: Some(ADOBE_TTL_MS) },
+        ttl => Effect::Put { value, ttl_ms: ttl.map_or(Ok(None), input::ttl_ms)? },
+    };
     let etag = etag(write(call, kv, depth, vec![input::change(call, key, effect)?]).await?.version);
     Ok(HttpResponse::Ok().insert_header((ETAG, etag.as_str())).json(json!({ "etag": etag })))
 }

@@ -111,6 +111,7 @@ impl<S: State> Table<'_, S> {
                 Effect::Check => continue,
                 Effect::Delete => None,
                 Effect::Put { value, ttl_ms } => Some((value.clone(), self.expiry(*ttl_ms))),
+                Effect::Replace { value } => Some((value.clone(), old.as_ref().and_then(|head| head.expires_ms))),
                 Effect::Increment { by, ttl_ms } => {
                     let Some(sum) = old.as_ref().map_or(Some(0), integer).and_then(|old| old.checked_add(*by)) else {
                         return Ok(Err(Refusal::NotAnInteger(index)));

@@ -73,7 +73,10 @@ const state = {
       const entry = await state.getEntry(key);
       const value = await change(entry && JSON.parse(entry.text));
       try {
-        await state.putJson(key, value, { ...options, ...(entry ? { ifMatch: entry.etag } : { ifNoneMatch: '*' }) });
+        const condition = entry ? { ifMatch: entry.etag } : { ifNoneMatch: '*' };
+        write({ op: 'put', key, value: JSON.stringify(value) }, { ...options, ...condition });
+        const stored = store.get(key);
+        if (stored && entry?.expires && options?.ttl === undefined) stored.expiresMs = entry.expires.getTime();
         return value;
       } catch (error) {
         if (!(error instanceof ConditionFailedError) || attempt === UPDATE_ATTEMPTS) throw error;

@@ -94,10 +94,13 @@ class State:
 
     def update(self, key: str, change: Callable[[Any], _T], *, ttl: int | None = None) -> _T:
         with _lock:
-            value = change(self.get_json(key))
+            entry = _find(key)
+            value = change(None if entry is None else json.loads(entry.text))
             if value is None:
                 raise TypeError("The function that is passed to update must return the new value.")
             self.put_json(key, value, ttl=ttl)
+            if entry and ttl is None:
+                _store[key] = _store[key]._replace(expires=entry.expires)
             return value
 
     def list(self, prefix: str = "") -> Iterator[str]:

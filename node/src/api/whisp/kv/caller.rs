@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use actix_web::{HttpRequest, http::header::AUTHORIZATION};
+use actix_web::{
+    HttpRequest,
+    http::header::{AUTHORIZATION, HeaderMap, USER_AGENT},
+};
 use protocol::ErrorCode;
 use whisp_entities::auth::{Access, Caller, Role};
 use whisp_invoke::grants::Grant;
@@ -15,6 +18,12 @@ use crate::api::{
     },
     transport::proxies::client_address,
 };
+
+/// `@adobe/aio-lib-state` does not name itself. It sends an API key through `node-fetch`, and spells out the `namespace`.
+pub(super) fn is_adobes_client(headers: &HeaderMap, namespace: &str) -> bool {
+    let is_node_fetch = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"node-fetch"));
+    is_node_fetch && namespace != "_" && headers.get(AUTHORIZATION).and_then(bearer).is_none()
+}
 
 /// The caller, with its container if it sent a token.
 pub(super) async fn authenticate(

@@ -43,7 +43,7 @@ fn not_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<
     String::deserialize(deserializer).map(Some)
 }
 
-/// The values of `names`. Others are refused, because a misspelled `ttl` would lose data a day later.
+/// The values of `names`. Others are refused, because a misspelled `ttl` would leave a lock for ever.
 pub(super) fn parameters<'a, const N: usize>(
     call: &'a Call,
     names: [&str; N],

@@ -45,7 +45,6 @@ export function SetKey({ existing, onClose }: SetKeyProps) {
     const value = file ?? new Blob([editor?.encode(text) ?? existing?.entry.bytes ?? '']);
     if (value.size > MAX_VALUE_BYTES) throw new Error(`The value is larger than ${formatBytes(MAX_VALUE_BYTES)}.`);
     const body = new Uint8Array(await value.arrayBuffer());
-    // Without a `ttl`, the key would expire after a day.
     const ttl = expiry === 'after' ? Number(seconds) : expiry === 'keep' ? remainingTtl(existing!.entry) : 'never';
     const headers: Record<string, string> = existing ? { 'If-Match': existing.entry.etag } : { 'If-None-Match': '*' };
     await request('PUT', keyPath(key), { query: { ttl }, headers, body }).catch((error: unknown) => {
