@@ -45,7 +45,8 @@ fn flags_stay_until_one_or_all_are_dropped() {
         let error = refusal(&user, &["app", "deploy", "shop", folder]);
         assert_eq!(error.contains("--drop-flags"), is_due_to_flags, "{error}");
     }
-    assert!(user.fails(2, &deploy_with("--unset-flag stiky")).contains("expected one of"));
+    let misspelled = user.run(&deploy_with("--unset-flag stiky"));
+    assert!(misspelled.code == 2 && misspelled.stderr.contains("expected one of"), "{misspelled:#?}");
 
     let remaining = deploy("--unset-flag release --unset-flag worker=jobs");
     assert_eq!(remaining, json!([true, { "workers": { "mail": "true" } }]));

@@ -90,7 +90,7 @@ fn an_app_may_have_only_workers() {
     println!("a site stops serving only on request");
     user.write("shop/site.txt", server("one"));
     user.ok(&deploy_with(&["--command", "node site.txt", "--host", "shop", "--always-on", "--min-warm", "1"]));
-    assert_has(&refusal(&user, &DEPLOY), &["--no-web"]);
+    assert_has(&refusal(&user, &deploy_with(&["--unset-flag", "command"])), &["--no-web"]);
     assert_eq!(visit(&url_of(&node, "shop")).0, 200);
     user.ok(&deploy_with(&["--no-web"]));
     assert_eq!(visit(&url_of(&node, "shop")).0, 404);
@@ -136,7 +136,7 @@ mod slow {
         drop(first);
         wait_for_page(&format!("http://www.shop.test:{}", node.address().port()), "one");
 
-        let hanging = deploy_with(&["--release", "echo step $((1 + 1)); sleep 600"]);
+        let hanging = deploy_with(&["--drop-flags", "--release", "echo step $((1 + 1)); sleep 600"]);
         let mut interrupted = run(&hanging);
         interrupted.wait_for("step 2");
         assert_eq!(interrupted.end_with(Signal::INT).code(), Some(130));

@@ -57,7 +57,7 @@ fn check_entry_points_and_commands(backend: &'static str) {
     user.ok(&["app", "scale", "blog", "queue=0"]);
 
     for (way, server) in [("gosu", "cli-server"), ("setpriv", "cli-server"), ("nginx", "fpm-fcgi")] {
-        let deployed = deploy(&["--command", &format!("/entrypoint.sh {way}")]);
+        let deployed = deploy(&["--drop-flags", "--command", &format!("/entrypoint.sh {way}")]);
         assert_eq!(deployed.code, 0, "{deployed:#?}");
         assert_php_serves(&node, server);
     }

@@ -35,7 +35,10 @@ pub(super) fn flags(
         let workers = planned.processes.workers.into_keys();
         settings.no_workers = workers.filter(|name| !actual.processes.workers.contains_key(name)).collect();
     }
-    let flags = actual.necessary(folder, from_members(&json!(settings)));
+    let is_whole_folder = actual.app.form == Form::Static && settings.files.as_deref().is_none_or(|dir| dir == ".");
+    let mut flags = actual.necessary(folder, from_members(&json!(settings)));
+    // Only the user may publish a folder that detection takes for something else, such as a server.
+    flags.retain(|flag| !(is_whole_folder && (flag.is("form", None) || flag.is("static", None))));
     // A site's archive has only the served files, so detection would find something else in it than in its folder.
     if flags.is_empty() || actual.app.form == Form::Static {
         return Ok(flags);

@@ -113,6 +113,7 @@ fn the_flags_of_a_version_without_a_record_are_inferred() {
     }
     let site = folder(&[("index.html", "")]);
     assert_eq!(inferred(site.path(), "--spa", site.path()), "--spa");
+    assert_eq!(inferred(site.path(), "", folder(&[("server.js", SERVER)]).path()), "");
 }
 
 #[test]
