@@ -15,6 +15,7 @@ mod settings;
 mod shell;
 mod sources;
 mod stats;
+mod updates;
 mod usability;
 mod values;
 

@@ -31,7 +31,7 @@ fn a_file_is_checked_mapped_rerun_and_deleted() {
     assert!(failed.stderr.contains(r#"its input: {"n":"1","name":"Ada"}"#), "{failed:?}");
     assert_eq!(lines(&user.run(&["map", "results", id, "--failed"]).stdout)[1]["index"], 1);
 
-    user.ok(&words("action update echo -p shared 0"));
+    user.ok(&words("action update echo -p shared 0 --replace-params"));
     let results = [("1", "Ada"), ("2", "Bo")].map(|(n, name)| json!({"n": n, "name": name, "shared": 7, "added": 8}));
     assert_eq!(lines(&user.ok(&["map", "rerun", id, "-p", "added", "8"])), results);
     assert_eq!(lines(&user.ok(&["map", "results", id, "--from", "1"])), results[1..]);
@@ -63,7 +63,7 @@ fn the_last_attempt_of_the_reducer_decides_the_exit_code() {
     let letters = user.json(&words("dlq list"));
     assert!(failed.stderr.contains(letters[0]["lastAttempt"].as_str().unwrap()), "{failed:?}");
 
-    user.ok(&words("action update sum -p shared 0"));
+    user.ok(&words("action update sum -p shared 0 --replace-params"));
     let succeeded = user.run(&["map", "rerun", words(&failed.stderr)[2]]);
     assert!(succeeded.code == 0 && succeeded.stderr.contains("sum returned {"), "{succeeded:?}");
     assert!(!user.ok(&words("map list")).contains("reducer failed"));

@@ -57,9 +57,8 @@ fn an_action_gets_the_current_value_and_nothing_shows_it() {
     assert!(logs(&record)[0].ends_with("token=***"), "{record}");
     assert!(api.invoke("reveal", &json!({ "MODE": "2" })).text.contains("cannot set its variable 'MODE'"));
 
-    println!("an update keeps the secret, and reports the parameters that it removes");
-    let updated = user.run(&["action", "update", "reveal", "-p", "a", "1"]);
-    assert!(updated.code == 0 && updated.stderr.contains("removed MODE, TOKEN"), "{updated:#?}");
+    println!("an update that replaces the parameters keeps the secret");
+    user.ok(&["action", "update", "reveal", "-p", "a", "1", "--replace-params"]);
     println!("a change fails no call, and applies to every later one");
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {

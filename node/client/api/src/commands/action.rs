@@ -16,6 +16,7 @@ mod stream;
 use super::{
     entity::{Target, Write},
     listing::List,
+    update::Removals,
 };
 use crate::{Collection, Connection, Error};
 
@@ -31,6 +32,8 @@ pub enum Command {
     Update {
         #[command(flatten)]
         put: put::Put,
+        #[command(flatten)]
+        removals: Removals,
         /// Remove an annotation
         #[arg(long, value_name = "KEY")]
         del_annotation: Vec<String>,
@@ -79,8 +82,10 @@ The map continues if this command ends. `whisp map` shows, cancels and reruns it
 
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
-        Command::Create(put) => put.run(Write::Create, Vec::new(), None),
-        Command::Update { put, del_annotation, canary } => put.run(Write::Update, del_annotation, canary),
+        Command::Create(put) => put.run(Write::Create, &Removals::default(), Vec::new(), None),
+        Command::Update { put, removals, del_annotation, canary } => {
+            put.run(Write::Update, &removals, del_annotation, canary)
+        }
         Command::History(history) => history.run(),
         Command::Rollback(rollback) => rollback.run(),
         Command::Canary(command) => canary::run(command),

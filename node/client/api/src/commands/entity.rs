@@ -1,12 +1,16 @@
 //! What actions, packages, triggers and rules have in common.
 
-use protocol::{annotations::ORDERED, entity::SemVer, ordering::rule::KeyPointer};
+use protocol::{
+    annotations::ORDERED,
+    entity::{Parameters, SemVer},
+    ordering::rule::KeyPointer,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     suggest,
     table::is_interactive,
-    values::{Pair, Values},
+    values::{Pair, Values, pairs},
 };
 use crate::{
     Client, Collection, Connection, Error, Method, Name, Reply,
@@ -61,10 +65,10 @@ pub struct Exec {
 pub struct Definition {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exec: Option<Exec>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub parameters: Vec<Pair>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub annotations: Vec<Pair>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parameters: Option<Parameters>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<Vec<Pair>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub del_annotations: Vec<String>,
     #[serde(skip_serializing_if = "Values::is_empty")]
@@ -73,6 +77,13 @@ pub struct Definition {
     pub publish: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binding: Option<serde_json::Value>,
+}
+
+impl Definition {
+    /// Leaves them out if there are none.
+    pub fn with_annotations(self, annotations: Values) -> Self {
+        Self { annotations: (!annotations.is_empty()).then(|| pairs(annotations)), ..self }
+    }
 }
 
 impl Entity {

@@ -2,6 +2,7 @@
 //!
 //! `values` parses `--param` and its relatives. `entity`, `listing` and `summary` print what the nouns have in common.
 //! Scripts parse that output, so its wording and spacing are those of `wsk`, except on a terminal.
+//! `update` merges what an update names into what is stored.
 //! `explain` rewords the host's refusals, and `suggest` finds what a mistyped name was meant for.
 
 mod action;
@@ -37,6 +38,7 @@ mod summary;
 #[doc(hidden)]
 pub mod table;
 mod trigger;
+mod update;
 mod values;
 #[doc(hidden)]
 pub mod whoami;

@@ -8,6 +8,7 @@ use super::{
     entity::{Definition, Entity, Target, Write},
     listing::List,
     summary,
+    update::{self, Removals},
     values::{Annotations, Assignments, Parameters, pairs},
 };
 use crate::{
@@ -21,7 +22,15 @@ pub enum Command {
     /// Create a package
     Create(Put),
     /// Change a package, or create it if it does not exist
-    Update(Put),
+    Update {
+        #[command(flatten)]
+        put: Put,
+        #[command(flatten)]
+        removals: Removals,
+        /// Remove an annotation
+        #[arg(long, value_name = "KEY")]
+        del_annotation: Vec<String>,
+    },
     /// Create a binding: another name for a package, with its own parameters
     Bind {
         /// The package to bind, as [/NAMESPACE/]NAME
@@ -99,8 +108,8 @@ enum Shared {
 pub fn run(command: Command) -> Result<(), Error> {
     let target = |connection: &Connection, name: &str| Target::new(connection, Collection::Packages, name);
     match command {
-        Command::Create(put) => put.run(Write::Create),
-        Command::Update(put) => put.run(Write::Update),
+        Command::Create(put) => put.run(Write::Create, &Removals::default(), Vec::new()),
+        Command::Update { put, removals, del_annotation } => put.run(Write::Update, &removals, del_annotation),
         Command::Bind { package, name, contents, overwrite, connection } => {
             let (package, target) = (Name::parse(&package)?, target(&connection, &name)?);
             let binding = Some(json!({ "namespace": package.namespace, "name": package.relative() }));
@@ -110,8 +119,8 @@ pub fn run(command: Command) -> Result<(), Error> {
             let meant = || super::suggest::entity(&target.client, Collection::Packages, &package);
             let reply =
                 reply.map_err(|error| super::suggest::add_to(error, meant).context("Binding creation failed"))?;
-            if overwrite {
-                warn_of_feeds(&target, &definition, &reply);
+            if overwrite && definition.parameters.is_some() {
+                warn_of_feeds(&target, &reply);
             }
             if target.json {
                 target.done("create", &reply)
@@ -131,22 +140,25 @@ pub fn run(command: Command) -> Result<(), Error> {
 }
 
 impl Put {
-    fn run(self, write: Write) -> Result<(), Error> {
+    fn run(self, write: Write, removals: &Removals, del_annotations: Vec<String>) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Packages, &self.name)?;
         let publish = self.shared.map(|shared| shared == Shared::Yes);
         // An update may be that of a binding.
         let entity = if write == Write::Create { Annotated::Package } else { Annotated::Binding };
-        let definition = Definition { publish, ..self.contents.definition(entity)? };
-        let reply = target.put(write, &definition)?;
-        warn_of_feeds(&target, &definition, &reply);
+        let definition = Definition { publish, del_annotations, ..self.contents.definition(entity)? };
+        let changes_parameters = definition.parameters.is_some() || !removals.is_empty();
+        let reply = removals.put_plain(&target, write, definition)?;
+        if changes_parameters {
+            warn_of_feeds(&target, &reply);
+        }
         target.written(write, &reply)
     }
 }
 
-/// A feed copies the parameters of its binding when it is created or updated, so those `written` now do not reach it.
-fn warn_of_feeds(target: &Target, written: &Definition, stored: &Reply) {
+/// A feed copies the parameters of its binding when it is created or updated, so those written now do not reach it.
+fn warn_of_feeds(target: &Target, stored: &Reply) {
     let is_binding = stored.json::<Value>().is_ok_and(|package| package["binding"]["name"].is_string());
-    if !is_binding || written.parameters.is_empty() {
+    if !is_binding {
         return;
     }
     let triggers = match target.client.list::<Entity>(&Collection::Triggers.route(&target.name.namespace), 0, 0) {
@@ -169,8 +181,8 @@ fn warn_of_feeds(target: &Target, written: &Definition, stored: &Reply) {
 
 impl Contents {
     fn definition(&self, entity: Annotated) -> Result<Definition, Error> {
-        let (parameters, annotations) = (pairs(self.parameters.read()?), pairs(self.annotations.read_for(entity)?));
-        Ok(Definition { parameters, annotations, ..Definition::default() })
+        let parameters = update::given(pairs(self.parameters.read()?));
+        Ok(Definition { parameters, ..Definition::default() }.with_annotations(self.annotations.read_for(entity)?))
     }
 }
 

@@ -13,6 +13,7 @@ use super::{
     property::program,
     suggest, summary,
     table::is_interactive,
+    update::{self, Removals},
     values::{self, Annotations, Assignments, IdempotencyKey, Parameters, Values, pairs, raw},
 };
 use crate::{
@@ -35,7 +36,15 @@ pub enum Command {
         feed: Option<String>,
     },
     /// Change a trigger or its feed, or create the trigger if it does not exist
-    Update(Put),
+    Update {
+        #[command(flatten)]
+        put: Put,
+        #[command(flatten)]
+        removals: Removals,
+        /// Remove an annotation
+        #[arg(long, value_name = "KEY")]
+        del_annotation: Vec<String>,
+    },
     /// Fire a trigger
     Fire {
         #[command(flatten)]
@@ -91,7 +100,7 @@ pub fn run(command: Command) -> Result<(), Error> {
             let feed = feed.filter(|feed| !feed.is_empty()).map(|feed| Name::parse(&feed)).transpose()?;
             put.create(&put.trigger.target()?, feed.as_ref())
         }
-        Command::Update(put) => put.update(),
+        Command::Update { put, removals, del_annotation } => put.update(&removals, del_annotation),
         Command::Fire { trigger, parameters, idempotency } => {
             let mut target = trigger.target()?;
             target.client = target.client.with_idempotency_key(idempotency.key);
@@ -131,15 +140,15 @@ impl Put {
             (false, None) => (self.parameters.read()?, Values::new()),
             (false, Some(_)) => (Values::new(), self.parameters.read()?),
         };
-        Ok((Definition { parameters: pairs(own), ..Definition::default() }, for_feed))
+        Ok((Definition { parameters: update::given(pairs(own)), ..Definition::default() }, for_feed))
     }
 
     fn create(&self, target: &Target, feed: Option<&Name>) -> Result<(), Error> {
         let (definition, for_feed) = self.split(feed)?;
         let annotations = with_feed(self.annotations.read_for(Annotated::Trigger)?, feed);
         let is_webhook = feed.is_some_and(|feed| protection::suits_feed(&feed.to_string()));
-        let annotations = pairs(with_protection(annotations, is_webhook.then_some(true)));
-        let reply = target.put(Write::Create, &Definition { annotations, ..definition })?;
+        let annotations = with_protection(annotations, is_webhook.then_some(true));
+        let reply = target.put(Write::Create, &definition.with_annotations(annotations))?;
         if let Some(feed) = feed {
             let invocation = target.client.feed(feed, &target.name, Lifecycle::Create, &for_feed).map_err(|error| {
                 roll_back(target, feed, &error);
@@ -159,20 +168,28 @@ impl Put {
         target.done("create", &reply)
     }
 
-    fn update(&self) -> Result<(), Error> {
+    fn update(&self, removals: &Removals, del_annotations: Vec<String>) -> Result<(), Error> {
         let target = self.trigger.target()?;
         let Some(stored) = target.find()? else {
             return self.create(&target, None).inspect(|()| target.warn_of_creation());
         };
         let feed = running_feed(&target, &stored)?;
         let (mut definition, for_feed) = self.split(feed.as_ref())?;
+        if feed.is_some() {
+            check_removals(&stored, removals, &del_annotations, &for_feed)?;
+        }
         let annotations = self.annotations.read_for(Annotated::Trigger)?;
         if !annotations.is_empty() {
-            // The host replaces all annotations, and a trigger without this one could not stop its feed.
+            // `wsk` replaces all annotations, and a trigger without this one could not stop its feed.
             let annotations = with_feed(annotations, feed_of(&stored).as_ref());
-            definition.annotations = pairs(with_protection(annotations, stored.annotation(PROTECT_PARAMETERS.name)));
+            let is_deleted = del_annotations.iter().any(|key| key == PROTECT_PARAMETERS.name);
+            let protects = stored.annotation(PROTECT_PARAMETERS.name).filter(|_| !is_deleted);
+            definition = definition.with_annotations(with_protection(annotations, protects));
         }
-        let changes_trigger = !definition.parameters.is_empty() || !definition.annotations.is_empty();
+        let changes_trigger = definition.parameters.is_some()
+            || definition.annotations.is_some()
+            || !removals.is_empty()
+            || !del_annotations.is_empty();
         // The feed goes first because it is the likelier to refuse, and then nothing has changed.
         let invocation = feed
             .filter(|_| !for_feed.is_empty() || !changes_trigger)
@@ -180,13 +197,31 @@ impl Put {
             .transpose()
             .map_err(target.unable("update"))?;
         let reply = if changes_trigger || invocation.is_none() {
-            target.put(Write::Update, &definition)?
+            removals.put_plain(&target, Write::Update, Definition { del_annotations, ..definition })?
         } else {
             target.get()?
         };
         invocation.map_or(Ok(()), |invocation| report(&target, &invocation))?;
         target.done("update", &reply)
     }
+}
+
+/// Refuses the removals that are meant for the feed of the `stored` trigger, which they would not reach, or that detach it.
+fn check_removals(
+    stored: &Entity,
+    removals: &Removals,
+    annotations: &[String],
+    for_feed: &Values,
+) -> Result<(), Error> {
+    let is_own = |key: &String| stored.parameters.iter().any(|own| own.key == *key);
+    let cause = if !removals.unset_param.iter().all(is_own) || removals.replace_params && !for_feed.is_empty() {
+        "--unset-param and --replace-params remove only the trigger's own parameters; to remove one of its feed"
+    } else if annotations.iter().any(|key| key == FEED) {
+        "the trigger needs the annotation `feed` to stop its feed; to remove the feed"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Usage(format!("{cause}, delete the trigger and create it again")))
 }
 
 fn with_feed(mut annotations: Values, feed: Option<&Name>) -> Values {

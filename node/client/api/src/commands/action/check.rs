@@ -41,7 +41,7 @@ impl CheckFlags {
     ) -> Result<Reply, Error> {
         let client = &target.client;
         // Only the top level shows whether a function can fork.
-        let forks = body.annotations.iter().any(|pair| pair.key == FORK && pair.value.get() == "true");
+        let forks = body.annotations.iter().flatten().any(|pair| pair.key == FORK && pair.value.get() == "true");
         let tries_fork = forks && !self.no_check && !platform::is_wsk();
         let build = match build {
             None if !self.check && !tries_fork => return client.put(route, body),

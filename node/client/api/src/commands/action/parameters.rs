@@ -1,12 +1,16 @@
-//! The flag `--env`, the protection of parameters, and those that a write removes or lacks.
+//! The flag `--env`, the protection of parameters, and the variables that a function would lack.
 
-use protocol::annotations::{CONDUCTOR, SECRETS, WEB_EXPORT};
+use protocol::{
+    annotations::{CONDUCTOR, SECRETS, WEB_EXPORT},
+    entity::Parameters,
+};
 use whisp_public_api::settings::PROTECT_PARAMETERS;
 
 use crate::{
     Collection, Error, Name,
     commands::{
         entity::{Definition, Entity, Target, Write},
+        update::Removals,
         values::{Pair, Values, raw},
     },
     platform, protection,
@@ -54,26 +58,13 @@ pub(super) fn add_variables(parameters: &mut Vec<Pair>, flags: &[String]) -> Res
     Ok(())
 }
 
-/// The warning for an update that replaces the parameters of `stored` with `given`, if it removes any.
-pub(super) fn removal_warning(target: &Target, stored: &Entity, given: &[Pair]) -> Option<String> {
-    let mut removed: Vec<&Pair> =
-        stored.parameters.iter().filter(|old| given.iter().all(|new| new.key != old.key)).collect();
-    if given.is_empty() || removed.is_empty() || stored.exec.components.is_some() {
-        return None;
-    }
-    // An action is shown with the parameters of its package, which stay.
-    let inherited = inherited(target);
-    removed.retain(|old| !inherited.iter().any(|it| it.key == old.key && it.value.get() == old.value.get()));
-    let keys: Vec<&str> = removed.iter().map(|parameter| parameter.key.as_str()).collect();
-    (!keys.is_empty()).then(|| format!("an update replaces all parameters, so it removed {}", keys.join(", ")))
-}
-
 /// Fails if the function would lack a variable that it loads from one of the withheld `files`. It is written with the
-/// `given` parameters, which replace the stored ones, and with `secrets` unless it keeps its own.
+/// `given` parameters and the `removals`, and with `secrets` unless it keeps its own.
 pub(super) fn check_variable_files(
     target: &Target,
     files: &VariableFiles,
-    given: &[Pair],
+    given: Option<&Parameters>,
+    removals: &Removals,
     secrets: Option<&[String]>,
 ) -> Result<(), Error> {
     if files.is_empty() {
@@ -81,9 +72,10 @@ pub(super) fn check_variable_files(
     }
     let (stored, inherited) = (target.find()?.unwrap_or_default(), inherited(target));
     let kept_secrets: Vec<String> = stored.annotation(SECRETS).unwrap_or_default();
-    let own = if given.is_empty() { stored.parameters.as_slice() } else { given };
+    let kept = stored.parameters.iter().filter(|old| removals.spares(&old.key, given));
     let is_set = |name: &str| {
-        own.iter().chain(&inherited).any(|parameter| parameter.init && parameter.key == name)
+        kept.clone().chain(&inherited).any(|parameter| parameter.init && parameter.key == name)
+            || given.is_some_and(|given| given.0.iter().any(|parameter| parameter.init && parameter.key == name))
             || secrets.unwrap_or(&kept_secrets).iter().any(|secret| secret == name)
     };
     files.check(&is_set).map_err(Error::Usage)

@@ -14,6 +14,7 @@ use crate::{
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
         suggest,
+        update::{self, Removals, Stored},
         values::{Annotations, Assignments, Pair, Parameters, Values, as_annotations, check_settings, pairs, raw},
     },
     image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
@@ -106,7 +107,13 @@ enum Web {
 }
 
 impl Put {
-    pub fn run(mut self, write: Write, del_annotations: Vec<String>, canary: Option<u8>) -> Result<(), Error> {
+    pub fn run(
+        mut self,
+        write: Write,
+        removals: &Removals,
+        del_annotations: Vec<String>,
+        canary: Option<u8>,
+    ) -> Result<(), Error> {
         // Scripts pass unset variables, which wsk treats as absent flags.
         for flag in [&mut self.kind, &mut self.main, &mut self.docker] {
             flag.take_if(|value| value.is_empty());
@@ -119,13 +126,14 @@ impl Put {
         let mut annotations = self.annotations.read()?;
         let given_keys: Vec<String> = annotations.keys().cloned().collect();
         let asks_for_final = annotations.get(FINAL).is_some_and(|value| value.get() == "true");
+        let mut given = pairs(self.parameters.read()?);
+        parameters::add_variables(&mut given, &self.env)?;
         let mut definition = Definition {
-            parameters: pairs(self.parameters.read()?),
+            parameters: update::given(given),
             limits: self.limits(),
             del_annotations,
             ..Definition::default()
         };
-        parameters::add_variables(&mut definition.parameters, &self.env)?;
         match self.source.as_deref() {
             Some(original) if self.copy => copy(&target, original, &mut definition, &mut annotations)?,
             Some(components) if self.sequence => definition.exec = Some(sequence(components)?),
@@ -170,7 +178,7 @@ impl Put {
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
             // The update itself reports what is wrong with the host.
             Write::Update
-                if !definition.parameters.is_empty() || !definition.limits.is_empty() && !platform::is_wsk() =>
+                if definition.parameters.is_some() || !definition.limits.is_empty() && !platform::is_wsk() =>
             {
                 target.find().unwrap_or_default()
             }
@@ -188,13 +196,14 @@ impl Put {
         let names = given.or_else(|| stored.annotation(SECRETS)).unwrap_or_default();
         let names = self.secrets.apply(&target.client, names)?;
         if !definition.del_annotations.iter().any(|key| key == SECRETS) {
-            let replaced = definition.parameters.iter().filter(|pair| pair.init && names.contains(&pair.key));
+            let replaced = definition.parameters.iter().flat_map(|given| &given.0);
+            let replaced = replaced.filter(|pair| pair.init && names.iter().any(|name| *name == pair.key));
             replaced.for_each(|pair| secrets::warn_of_replaced_variable(&pair.key));
         }
         if let Some((folder, code)) = path.zip(definition.exec.as_ref().and_then(|exec| exec.code.as_deref())) {
             let secrets = (!self.secrets.is_empty() || annotations.contains_key(SECRETS)).then_some(names.as_slice());
             let files = VariableFiles::of_function(folder, code);
-            parameters::check_variable_files(&target, &files, &definition.parameters, secrets)?;
+            parameters::check_variable_files(&target, &files, definition.parameters.as_ref(), removals, secrets)?;
         }
         if !self.secrets.is_empty() {
             annotations.insert(SECRETS.to_owned(), raw(names));
@@ -208,17 +217,16 @@ impl Put {
             exec.image = Some(image.name);
             annotations.insert(FILES_ANNOTATION.to_owned(), raw(image.files));
         }
-        let removal = parameters::removal_warning(&target, &stored, &definition.parameters);
-        definition.annotations = pairs(annotations);
-        let mut route = target.name.route(Collection::Actions).query("overwrite", write == Write::Update);
-        if let Some(weight) = canary {
+        if canary.is_some() {
             // A host without versions would ignore the weight and send all invocations to the new code.
             super::history::require_versions(&target)?;
-            route = route.query("canary", weight);
         }
         let mut warnings = Vec::new();
-        let stored = self.checking.put(&target, &route, &definition, request.as_ref(), &mut warnings);
-        warnings.extend(removal.filter(|_| stored.is_ok()));
+        let stored = removals.put(&target, write, definition.with_annotations(annotations), |route, body| {
+            let route = canary.iter().fold(route, |route, weight| route.query("canary", weight));
+            warnings.clear();
+            self.checking.put(&target, &route, body, request.as_ref(), &mut warnings)
+        });
         warnings.iter().for_each(output::warning);
         let stored = stored.map_err(target.unable(write.verb()))?;
         if write == Write::Update && !platform::is_wsk() {
@@ -378,9 +386,9 @@ fn sequence(components: &str) -> Result<Exec, Error> {
 /// Takes the code of `original`, and those of its parameters and annotations that no flag sets.
 fn copy(target: &Target, original: &str, definition: &mut Definition, annotations: &mut Values) -> Result<(), Error> {
     let name = Name::parse(original)?;
-    let original: Entity = crate::LargeCode(&target.client)
+    let (original, Stored { parameters, .. }): (Entity, Stored) = crate::LargeCode(&target.client)
         .get(&name.route(Collection::Actions))
-        .and_then(|reply| reply.json())
+        .and_then(|reply| Ok((reply.json()?, reply.json()?)))
         .map_err(|error| suggest::explain(error, &target.client, Collection::Actions, Some(&name)))
         .map_err(|error| error.context(format!("Unable to get action '{}'", name.relative())))?;
     if let Some(namespace) = original.purged_namespaces.first() {
@@ -391,9 +399,8 @@ fn copy(target: &Target, original: &str, definition: &mut Definition, annotation
         )));
     }
     definition.exec = Some(original.exec);
-    let mut parameters = original.parameters;
-    parameters.retain(|copied| definition.parameters.iter().all(|given| given.key != copied.key));
-    definition.parameters.extend(parameters);
+    let parameters = parameters.overlaid_by(&definition.parameters.take().unwrap_or_default());
+    definition.parameters = (!parameters.is_empty()).then_some(parameters);
     for Pair { key, value, .. } in original.annotations {
         annotations.entry(key).or_insert(value);
     }
