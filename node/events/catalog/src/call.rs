@@ -48,6 +48,11 @@ impl Call {
         self.parameters.get(name).filter(|value| !value.is_null())
     }
 
+    /// Whether the switch `name` is on.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(means_on)
+    }
+
     /// The string `name`, unless it is absent, null or empty. Any other type is an error.
     pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Failure> {
         match self.get(name) {
@@ -115,9 +120,21 @@ fn exact_json(raw: &RawValue) -> serde_json::Result<String> {
     })
 }
 
+/// YAML's other words for `true` arrive as text.
+fn means_on(value: &Value) -> bool {
+    let is_word = |text: &str| ["y", "yes", "on"].iter().any(|word| word.eq_ignore_ascii_case(text));
+    value == true || value.as_str().is_some_and(is_word)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_switch_takes_the_words_of_yaml() {
+        assert!([true.into(), "yes".into(), "On".into(), "Y".into()].iter().all(means_on));
+        assert!(![false.into(), "no".into(), "".into(), 1.into()].iter().any(means_on));
+    }
 
     #[test]
     fn numbers_that_become_text_stay_as_written() {

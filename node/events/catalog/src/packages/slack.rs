@@ -70,7 +70,7 @@ fn message(call: &Call) -> Result<Value, Failure> {
     if !["text", "blocks", "attachments"].into_iter().any(|name| message.contains_key(name)) {
         return Err("No text provided".into());
     }
-    if call.get("as_user") == Some(&Value::Bool(true)) {
+    if call.is_on("as_user") {
         message.insert("as_user".to_owned(), true.into());
     }
     Ok(message.into())

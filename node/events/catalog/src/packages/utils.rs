@@ -166,8 +166,7 @@ async fn namespace(call: Call) -> Outcome {
 }
 
 async fn hosturl(call: Call) -> Outcome {
-    let is_set = |name| call.get(name) == Some(&Value::Bool(true));
-    let (web, trigger, path) = (is_set("web"), is_set("trigger"), call.displayed("path"));
+    let (web, trigger, path) = (call.is_on("web"), call.is_on("trigger"), call.displayed("path"));
     let extension = if web { call.text("ext")? } else { None };
     let has_package = path.as_ref().is_some_and(|path| path.contains('/'));
     if web && trigger {

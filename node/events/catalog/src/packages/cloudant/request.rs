@@ -95,12 +95,10 @@ pub(super) fn required(call: &Call, name: &str) -> Result<String, Failure> {
     optional(call, name)?.ok_or_else(|| missing(name))
 }
 
-/// Whether the parameter is `true`, as a boolean or as text.
+/// Whether the parameter is on, or is the text `true`.
 pub(super) fn flag(call: &Call, name: &str) -> bool {
-    call.get(name).is_some_and(|value| match value {
-        Value::String(text) => text.trim().eq_ignore_ascii_case("true"),
-        other => other.as_bool() == Some(true),
-    })
+    call.is_on(name)
+        || call.get(name).and_then(Value::as_str).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 
 /// A parameter that may also be given as JSON text.
