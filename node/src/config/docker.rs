@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::Deserialize;
-use whisp_containers::{backend::docker::SharedImages, config::Docker};
+use whisp_containers::config::{Docker, SharedImages};
 
 use super::ConfigError;
 

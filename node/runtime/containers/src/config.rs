@@ -1,10 +1,14 @@
 //! Validated settings of the `[containers]` section.
 
+mod shared_images;
+
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use protocol::ByteSize;
 use serde::Deserialize;
 use whisp_sandbox::Ipv4Subnet;
+
+pub use self::shared_images::SharedImages;
 
 /// The `idle_timeout` if none is set. A pool then shrinks to one container, whose removal is left to eviction. The extra
 /// nanosecond tells it from a setting of 30 days.
@@ -143,7 +147,7 @@ pub struct Docker {
     /// A `config.json` from `docker login`, whose `auths` are reread for each pull. Default: none.
     pub credentials: Option<PathBuf>,
     /// What users may run from the registries of `credentials`.
-    pub shared_private_images: crate::backend::docker::SharedImages,
+    pub shared_private_images: SharedImages,
     /// Extra `docker run` flags (without `--`) and their values, for all containers. Default: none.
     pub extra_args: BTreeMap<String, Vec<String>>,
 }

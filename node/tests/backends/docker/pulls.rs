@@ -199,8 +199,7 @@ async fn registries_are_told_the_credentials_that_are_in_the_file_now() {
     write(auths("other.example".to_owned(), &pair));
     let fixture = Fixture::with(engine, &[], |config| {
         config.credentials = Some(file.clone());
-        config.images.shared =
-            node::containers::backend::docker::SharedImages::new(vec!["*".to_owned()]).expect("a valid list");
+        config.images.shared = whisp_containers::config::SharedImages::new(vec!["*".to_owned()]).expect("a valid list");
     })
     .await;
     let create = async || {

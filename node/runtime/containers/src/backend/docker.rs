@@ -86,7 +86,6 @@ pub use self::{
     extra::{ExtraArguments, ExtraError},
     images::{ImageConfig, ManagedImage},
     metrics::DockerMetrics,
-    private_images::SharedImages,
 };
 use super::{
     Backend, Container, ContainerRequest, ContainerSpec, CreateError, PrefetchOutcome,

@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use super::{
     credentials::Credentials,
     engine::{Call, Engine, EngineError},
-    private_images::SharedImages,
 };
 use crate::{
     backend::{ContainerSpec, CreateError},
+    config::SharedImages,
     manifest::Manifest,
 };
 

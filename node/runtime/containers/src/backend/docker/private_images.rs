@@ -3,46 +3,10 @@
 //! A namespace can read every file of an image that it runs. The check precedes the pull and the cache, and asks no
 //! registry, because a cached image does not tell whether it is public.
 
-use whisp_images::Reference;
-
 use super::{credentials::Credentials, images::Image};
-use crate::backend::CreateError;
-
-const EVERYTHING: &str = "*";
-const MAX_ENTRIES: usize = 256;
-
-/// The registries, folders and repositories that every namespace may use with the node's credentials.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SharedImages(Vec<String>);
+use crate::{backend::CreateError, config::SharedImages};
 
 impl SharedImages {
-    /// Each entry is `REGISTRY`, `REGISTRY/PATH` or `*`.
-    ///
-    /// # Errors
-    /// If one is not, or there are too many.
-    pub fn new(entries: Vec<String>) -> Result<Self, String> {
-        if entries.len() > MAX_ENTRIES {
-            return Err(format!("must have at most {MAX_ENTRIES} entries"));
-        }
-        let begins_a_full_name = |entry: &str| {
-            let name = format!("{entry}/a/b:c");
-            name.parse::<Reference>().is_ok_and(|reference| reference.to_string() == name)
-        };
-        match entries.iter().find(|entry| *entry != EVERYTHING && !begins_a_full_name(entry)) {
-            Some(wrong) => Err(format!(
-                "{wrong:?} is not \"*\" or a registry with an optional path and no tag, such as registry.example.com/team or \
-                 docker.io/library"
-            )),
-            None => Ok(Self(entries)),
-        }
-    }
-
-    fn contains(&self, image: &str) -> bool {
-        let name = image.parse::<Reference>().map(|it| format!("{}/{}/", it.registry(), it.repository()));
-        let covers = |entry: &String| name.as_ref().is_ok_and(|name| name.starts_with(&format!("{entry}/")));
-        self.0.iter().any(|entry| entry == EVERYTHING || covers(entry))
-    }
-
     /// Refuses an image of a user's choice that is not shared, if the node has `credentials` for its registry.
     pub(in crate::backend) async fn admit(
         &self,
@@ -96,14 +60,6 @@ mod tests {
             assert_eq!(some.admit(&image, Some(&credentials)).await.is_ok(), is_admitted, "{name}");
             assert!(shared(&["*"]).unwrap().admit(&image, Some(&credentials)).await.is_ok(), "{name}");
             assert!(some.admit(&image, None).await.is_ok(), "{name}");
-        }
-    }
-
-    #[test]
-    fn an_entry_that_could_match_nothing_is_refused() {
-        assert!(shared(&["docker.io", "localhost:5000/a/b"]).is_ok());
-        for wrong in ["", "team", "team/app", "r.example/", "r.example/app:1", "r.example/*", "https://r.example"] {
-            assert!(shared(&[wrong]).is_err(), "{wrong}");
         }
     }
 }
