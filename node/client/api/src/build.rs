@@ -8,7 +8,6 @@ mod stream;
 
 use std::path::Path;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 pub use protocol::built::ANNOTATION as BUILT_ANNOTATION;
 use serde::Serialize;
 pub use whisp_plan::settings::{ANNOTATION as PLAN_ANNOTATION, BUILD_ANNOTATION};
@@ -17,6 +16,7 @@ pub use whisp_public_api::bodies::builds::BuildSupport;
 
 pub use self::flags::{BuildFlags, NOTHING_TO_BUILD, programs_in, secrets_in};
 use self::printer::{BuildPrinter, Echo};
+pub use crate::source::zip_tree;
 use crate::{Client, Error, Reply, Route, output};
 
 const NOT_BUILT: &str =
@@ -196,11 +196,6 @@ fn put_unbuilt(
 /// Whether the build with this value of [`BUILT_ANNOTATION`] did more than download the interpreter of a script.
 pub fn has_output(record: &serde_json::Value) -> bool {
     record["binary"] != false || record["size"] != record["sourceSize"]
-}
-
-/// The files of `code`, if it is a zip in base64.
-pub fn zip_tree(code: &str) -> Option<FileTree> {
-    FileTree::zip(STANDARD.decode(code).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use whisp_plan::FileTree;
 pub use whisp_plan::secret_files::IGNORE_FILE;
 use whisp_public_api::languages::{self, Language, Preparation};
 
@@ -181,6 +182,11 @@ pub fn unpack(kind: &str, code: &str, binary: bool) -> Result<(Vec<u8>, String),
 
 fn extension(path: &Path) -> String {
     path.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase()
+}
+
+/// The files of `code`, if it is a zip in base64.
+pub fn zip_tree(code: &str) -> Option<FileTree> {
+    FileTree::zip(STANDARD.decode(code).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use whisp_plan::{
     secret_files::has_variables,
 };
 
-use super::{IGNORE_FILE, filter::Filter, references};
-use crate::{build::zip_tree, platform, text};
+use super::{IGNORE_FILE, filter::Filter, references, zip_tree};
+use crate::{platform, text};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// How many levels of a function's archive are searched.
