@@ -114,7 +114,7 @@ mod tests {
     fn an_ignored_input_gets_advice_without_its_value() {
         for (path, name, advice) in [
             ("alarms/alarm", "payload", "did you mean `trigger_payload`?"),
-            ("alarms/once", "timezone", "its inputs are date, deleteAfterFire, includeTime, trigger_payload"),
+            ("alarms/once", "cron", "its inputs are date, deleteAfterFire, includeTime, timezone, trigger_payload"),
             ("mqtt/feed", "username", "did you mean `user`?"),
         ] {
             let result = reported(path, json!({ name: "hush" }), json!({ "warnings": ["earlier"] }));
