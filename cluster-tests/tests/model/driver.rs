@@ -347,7 +347,7 @@ impl<'a> Driver<'a> {
         }
         json!({
             "exec": exec,
-            "parameters": pairs(action_parameters(target, code)),
+            "parameters": pairs(action_parameters(target, code, definition)),
             "annotations": pairs(annotations),
             // An update inherits the annotations that it does not name.
             "delAnnotations": Vec::from_iter(definition.retry.is_none().then_some("retry")),

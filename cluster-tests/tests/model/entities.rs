@@ -108,7 +108,7 @@ impl Entities {
         if target == Target::Bound {
             merged.extend(self.binding.into_iter().flat_map(binding_parameters));
         }
-        merged.extend(action_parameters(target, version.code));
+        merged.extend(action_parameters(target, version.code, &version.definition));
         merged
     }
 
@@ -174,17 +174,21 @@ impl Action {
     }
 }
 
+/// Another namespace cannot override the parameters of an action with a secret, so `database` is left open, and no other key
+/// ever gets a second value.
 pub fn package_parameters(index: Index) -> Arguments {
-    arguments(&json!({ "database": format!("provider-{index}"), "password": index }))
+    arguments(&json!({ "database": null, format!("provider-{index}"): index }))
 }
 
 pub fn binding_parameters(index: Index) -> Arguments {
     arguments(&json!({ "database": format!("binding-{index}") }))
 }
 
-/// Each action has its own key, so the result of a flow shows the parameters of every step.
-pub fn action_parameters(target: Target, code: Index) -> Arguments {
-    arguments(&json!({ target.name(): code }))
+/// Each action has its own key, so the result of a flow shows the parameters of every step. So has each version with a
+/// secret, because an event that overrode its parameter would be refused.
+pub fn action_parameters(target: Target, code: Index, definition: &Definition) -> Arguments {
+    let key = if definition.names_secret { format!("{}-{code}", target.name()) } else { target.name().to_owned() };
+    arguments(&json!({ key: code }))
 }
 
 pub fn secret_value(index: Index) -> String {
