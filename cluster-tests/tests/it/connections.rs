@@ -1,7 +1,7 @@
 //! Clients that go away, and a node that is asked to stop: the work goes on to its end.
 
 use std::{
-    io::Write,
+    io::{Read, Write},
     net::TcpStream,
     thread,
     time::{Duration, Instant},
@@ -33,6 +33,9 @@ fn node() -> TestNode {
 /// Sends a blocking invocation and resets the connection `after` that time, without reading.
 fn invoke_and_reset(node: &TestNode, action: &str, body: &str, after: Duration) {
     let mut stream = TcpStream::connect(node.address()).expect("the node listens");
+    // A request is lost with a connection that is reset before the node has accepted it.
+    stream.write_all(b"GET /ready HTTP/1.1\r\nHost: whisp\r\n\r\n").expect("the node reads");
+    stream.read_exact(&mut [0; 12]).expect("the node answers");
     // Closing sends a reset at once, as a crashed client's machine does.
     set_socket_linger(&stream, Some(Duration::ZERO)).expect("TCP sockets can linger");
     let request = format!(
