@@ -48,7 +48,8 @@ fn a_function_is_stored_only_with_the_variables_of_its_env_file() {
     user.ok(&update(&["--env", "A=1"]));
     user.ok(&update(&[]));
     assert_eq!(user.json(&["action", "invoke", "f", "--result"]), json!({ "a": "1" }));
-    assert!(refusal(&user, &update(&["--env", "B=1"])).contains("would lack A;"));
+    user.ok(&update(&["--env", "B=1"]));
+    assert!(refusal(&user, &update(&["--replace-params", "--env", "B=1"])).contains("would lack A;"));
 
     user.write("manifest.yaml", "packages: {p: {actions: {f: {function: f}}}}");
     assert!(refusal(&user, &["deploy"]).contains("would lack A; set them with `env` or `secrets`"));
