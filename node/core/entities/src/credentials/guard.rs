@@ -203,7 +203,7 @@ fn check_sent(
     overrides_action: impl Fn(&Given<'_>) -> bool,
 ) -> Result<(), CredentialOverride> {
     let members = stored.and_then(|stored| Members::parse(stored.as_str()).ok());
-    let stored = || members.iter().flat_map(|members| Given::all(members));
+    let stored = || members.iter().flat_map(Given::all);
     let values: HashMap<&str, &str> = stored().map(|stored| (stored.name, stored.value)).collect();
     let sent = || given.iter().filter(|given| !values.get(given.name).is_some_and(|json| given.has_value(json)));
     let overrides_stored = |name: &str| values.get(name).is_some_and(|json| *json != "null");
