@@ -115,7 +115,7 @@ impl Generator {
                 Operation::Invoke(call.clone(), None),
                 Operation::InvokeBlocking(call.clone(), None),
                 Operation::Fire(call.clone()),
-                Operation::Event(call.clone()),
+                Operation::Event(call.clone().without_defaults()),
             ];
             for repeat in repeats.into_iter().filter(|repeat| self.model.key_of(repeat) == work.key) {
                 let is_accepted = self.has_room() && self.model.statuses(&repeat) == Some(vec![202]);
@@ -128,7 +128,7 @@ impl Generator {
     fn feeds(&mut self) -> Vec<(u32, Operation)> {
         let is_accepted = self.model.has_feeds && self.has_room();
         vec![
-            (if is_accepted { 40 } else { 3 }, Operation::Event(self.call())),
+            (if is_accepted { 40 } else { 3 }, Operation::Event(self.call().without_defaults())),
             (200, Operation::CreateFeeds),
             (if self.model.role == Role::Invoker { 40 } else { 2 }, Operation::ReadFeedInSequence),
         ]

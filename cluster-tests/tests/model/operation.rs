@@ -165,6 +165,11 @@ pub struct Call {
 }
 
 impl Call {
+    /// A webhook refuses an event that names a parameter of an action with a secret.
+    pub fn without_defaults(self) -> Self {
+        Self { defaults: Arguments::new(), ..self }
+    }
+
     /// Simulated actions return their arguments, so a conductor's continuations are nested in the payload.
     pub fn payload(&self, work: Index) -> Arguments {
         let mut payload = json!({ "work": work });
