@@ -126,7 +126,8 @@ mod tests {
     #[test]
     fn an_archive_needs_an_entry_and_sound_files_of_its_own() {
         let (index, python) = (("index.js", "exports.run = () => ({})"), "def run(args):\n    return {}\n");
-        let cases: [(&str, &[(&str, &str)], bool); 7] = [
+        type Files<'a> = &'a [(&'a str, &'a str)];
+        let cases: [(&str, Files<'_>, bool); 7] = [
             ("nodejs:22", &[index, ("node_modules/a/a.js", "(")], false),
             ("nodejs:22", &[index, ("lib/a.js", "(")], true),
             ("nodejs:22", &[("index.js", "function run() {}")], true),
