@@ -11,7 +11,7 @@
 //! | `launcher_output` | recognizing what runtimes print |
 //! | `tls_failure` | recognizing why a handshake failed |
 //! | `signals` | Ctrl-C and SIGTERM |
-//! | `confirm` | asking before a destructive step |
+//! | [`confirm`] | asking before a destructive step |
 //! | `units` | durations and sizes whose unit is optional |
 //! | [`text`] | reading the files that users write |
 //! | `problem` | a finding with its place in a file |
@@ -27,6 +27,7 @@
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `client` | [`Client`]: requests, failover, paged listings, invocations and feeds |
 //! | `connection` | [`Connection`]: flags, environment and `.wskprops` select a host and a key |
+//! | [`dependents`] | what depends on a thing that a command deletes or replaces |
 //! | `destination` | comparing the hosts that contexts select |
 //! | `secrets` | the flags that name secrets |
 //! | `build` | asking the host to install and compile code |
@@ -48,11 +49,11 @@ macro_rules! patterns {
 pub mod build;
 mod client;
 pub mod commands;
-#[doc(hidden)]
 pub mod confirm;
 mod connection;
 #[doc(hidden)]
 pub mod contexts;
+pub mod dependents;
 #[doc(hidden)]
 pub mod destination;
 mod error;

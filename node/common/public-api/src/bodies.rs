@@ -9,6 +9,7 @@ pub mod apis;
 pub mod apps;
 pub mod builds;
 pub mod dead_letters;
+pub mod dependents;
 pub mod logs;
 pub mod lookup;
 pub mod maps;
