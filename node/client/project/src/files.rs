@@ -172,6 +172,7 @@ impl ProjectFiles {
         let defaults = DEPLOYMENT_FILES.map(|name| manifest.with_file_name(name));
         let deployment = self.deployment.as_ref().or_else(|| defaults.iter().find(|path| path.is_file()));
         let difference = self.difference_from_wskdeploy(deployment.map(PathBuf::as_path));
+        let is_doubtful = deployment.is_none() && self.has_stray_deployment_file();
         let deployment_file = deployment.map(|path| path.to_string_lossy().into_owned());
         paths.extend(defaults.iter().chain(&self.deployment).chain(&self.param_file).cloned());
 
@@ -193,7 +194,11 @@ impl ProjectFiles {
         reading.project.directory_name = real_root.file_name().unwrap_or_default().to_string_lossy().into_owned();
         reading.project.directory = real_root;
         reading.project.deployment_file = deployment_file;
-        reading.project.warnings.splice(0..0, difference);
+        if is_doubtful {
+            reading.problems.extend(difference);
+        } else {
+            reading.project.warnings.splice(0..0, difference);
+        }
         match purpose {
             Purpose::Deploy | Purpose::ListFiles => reading.project.warnings.extend(self.joined_params()),
             // The next word may be `--dry-run`, and nothing else would stop the deletion.
@@ -227,7 +232,14 @@ impl ProjectFiles {
             }
         };
         let at = Location::whole(&chosen.or(other.as_deref())?.to_string_lossy());
-        Some(at.problem(format!("this file {cause}; choose a file with --deployment")))
+        let without = if chosen.is_none() { ", or name the manifest's directory with --project" } else { "" };
+        Some(at.problem(format!("this file {cause}; choose a file with --deployment{without}")))
+    }
+
+    /// Whether a deployment file in the project's directory can only be meant for the manifest that is elsewhere.
+    fn has_stray_deployment_file(&self) -> bool {
+        let has_any = |names: [&str; 2]| names.into_iter().any(|name| self.in_project(name).is_file());
+        has_any(DEPLOYMENT_FILES) && !has_any(MANIFESTS) && self.stage.is_none() && !platform::is_wsk()
     }
 
     fn in_project(&self, name: &str) -> PathBuf {

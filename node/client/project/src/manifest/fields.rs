@@ -243,11 +243,10 @@ impl Reader<'_> {
 }
 
 /// Whether an `entry` of a deployment file closes something, or is a setting that only a stage can override. Files that
-/// were written for wskdeploy often repeat the manifest's other keys, and `limits`.
+/// were written for wskdeploy often repeat the manifest's other keys.
 fn is_relied_on(entry: &Entry) -> bool {
     match entry.key.as_str() {
         "web" | "web-export" | "public" => entry.value.to_json() == Value::Bool(false),
-        "limits" => false,
         key => ACTION_SETTINGS.contains(&key) || APP_SETTINGS.contains(&key),
     }
 }

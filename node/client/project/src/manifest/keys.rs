@@ -20,7 +20,7 @@ macro_rules! tables {
 /// The keys that both a stage and a deployment file may set.
 pub(super) const ENTITY_OVERRIDES: &[&str] = &["inputs", "annotations", "namespace"];
 pub(super) const APP_OVERRIDES: &[&str] = &["env", "annotations"];
-/// The keys that a stage may set and a deployment file may not.
+/// The keys that a stage may set. Of these, a deployment file has only `limits`.
 pub(super) const ACTION_SETTINGS: &[&str] = &["limits", "env", "secrets", "schedule", "retries", "fork"];
 pub(super) const APP_SETTINGS: &[&str] = &["limits", "hosts", "access", "secrets", "schedules"];
 

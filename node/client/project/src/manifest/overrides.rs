@@ -7,6 +7,7 @@ use std::{
 
 use protocol::spelling::resembles;
 use serde_json::Value;
+use whisp_client::platform;
 
 use super::{
     Purpose, Reader,
@@ -22,6 +23,8 @@ use crate::{
     yaml::{Content, Entry, Node},
 };
 
+/// The one setting that a deployment file can have.
+const FILE_SETTINGS: &[&str] = &["limits"];
 /// Of these settings, a stage replaces only the entries that it names.
 const MERGED_SETTINGS: [&str; 2] = ["limits", "env"];
 
@@ -148,7 +151,7 @@ impl Reader<'_> {
         Entities { packages: stage.get("packages"), apps: [stage.get("apps"), None] }
     }
 
-    /// The `entry` of an action or app in `package`, with the settings of the stage in place of its own.
+    /// The `entry` of an action or app in `package`, with the settings of the stage or deployment file in place of its own.
     pub(super) fn staged<'n>(
         &mut self,
         package: &str,
@@ -156,11 +159,8 @@ impl Reader<'_> {
         target: fn(String) -> Target,
     ) -> Cow<'n, Entry> {
         let mut entry = Cow::Borrowed(entry);
-        if !self.overrides.is_stage {
-            return entry;
-        }
         let target = target(in_package(package, &self.name(&entry)));
-        if let Some(section) = self.overrides.sections.get_mut(&target) {
+        if let Some(section) = self.overrides.sections.get_mut(&target).filter(|section| !section.settings.is_empty()) {
             merge(&mut entry.to_mut().value, std::mem::take(&mut section.settings), &MERGED_SETTINGS);
         }
         entry
@@ -226,17 +226,28 @@ impl Reader<'_> {
         }
     }
 
-    /// A stage also takes `settings`. A deployment file ignores the other `manifest_keys`, as wskdeploy does.
+    /// Those of an entity's `settings` that the stage or the deployment file can override. wskdeploy ignores them all.
+    fn overridable(&self, settings: &'static [&'static str]) -> &'static [&'static str] {
+        match settings {
+            _ if self.overrides.is_stage => settings,
+            [] => settings,
+            _ if platform::is_wsk() => &[],
+            _ => FILE_SETTINGS,
+        }
+    }
+
+    /// A deployment file ignores the other `manifest_keys`, as wskdeploy does.
     fn section_fields<'n>(
         &mut self,
         entry: &'n Entry,
         noun: &str,
         keys: &[&str],
-        settings: &[&str],
+        settings: &'static [&'static str],
         manifest_keys: &[&str],
     ) -> Fields<'n> {
+        let keys = &[keys, self.overridable(settings)].concat();
         if self.overrides.is_stage {
-            return self.fields(Some(&entry.value), &format!("a stage's {noun}"), &[keys, settings].concat());
+            return self.fields(Some(&entry.value), &format!("a stage's {noun}"), keys);
         }
         self.fields_ignoring(Some(&entry.value), &format!("a deployment file's {noun}"), keys, manifest_keys)
     }
@@ -246,8 +257,8 @@ impl Reader<'_> {
         let key = if matches!(target, Target::App(_)) { "env" } else { "inputs" };
         let inputs = self.entries(fields.get(key), &format!("`{key}`")).to_vec();
         let annotations = self.entries(fields.get("annotations"), "`annotations`").to_vec();
-        let keys = if self.overrides.is_stage { target.settings() } else { &[] };
-        let settings = keys.iter().filter_map(|key| fields.entry(key)).cloned().collect();
+        let settings =
+            self.overridable(target.settings()).iter().filter_map(|key| fields.entry(key)).cloned().collect();
         let section = Section { at: at.clone(), inputs, annotations, settings };
         if let Some(first) = self.overrides.sections.insert(target, section) {
             self.error(at, format!("this entity already has a section, at {}", first.at));

@@ -250,6 +250,17 @@ fn a_deployment_file_cannot_pretend_to_close_something() {
 }
 
 #[test]
+fn a_deployment_file_replaces_the_limits_that_it_names() {
+    let deployment = Some("packages: {p: {actions: {a: {limits: {memorySize: 512}}}}}");
+    let manifest =
+        "packages: {p: {actions: {a: {code: x, runtime: nodejs, limits: {timeout: 1000, memorySize: 128}}}}}";
+    let project = Case { deployment, ..Case::default() }.project(manifest);
+    let Spec::Action(action) = &project.entities[1].spec else { panic!("no action") };
+    let limits: Vec<_> = action.limits.iter().map(|limit| (limit.kind.key, limit.value)).collect();
+    assert_eq!((limits, project.warnings.len()), (vec![("timeout", 1000), ("memorySize", 512)], 0));
+}
+
+#[test]
 fn a_deployment_file_may_repeat_the_manifests_keys() {
     let deployment = Some("packages:\n p:\n  version: 2.0\n  actions:\n   a: {runtime: go, inputs: {k: 2}}");
     let manifest = "packages: {p: {actions: {a: {code: x, runtime: nodejs, inputs: {k: 1}}}}}";
