@@ -198,11 +198,14 @@ fn select(schedules: &[ScheduleSummary], wanted: &str) -> Result<String, String>
         &|schedule| names(schedule).any(|name| name == wanted),
     ];
     for matches in by_precedence {
-        let found: Vec<String> = schedules.iter().filter(|it| matches(it)).map(|it| cell(&it.name)).collect();
+        let found: Vec<&ScheduleSummary> = schedules.iter().filter(|it| matches(it)).collect();
         match found.as_slice() {
             [] => {}
-            [only] => return Ok(only.clone()),
-            _ => return Err(format!("`{wanted}` fits several schedules; name one of {}", found.join(", "))),
+            [only] => return check_unshared(only, wanted).map(|()| cell(&only.name)),
+            _ => {
+                let names: Vec<String> = found.iter().map(|it| cell(&it.name)).collect();
+                return Err(format!("`{wanted}` fits several schedules; name one of {}", names.join(", ")));
+            }
         }
     }
     let similar = suggestion(wanted, schedules.iter().flat_map(names));
@@ -212,6 +215,18 @@ fn select(schedules: &[ScheduleSummary], wanted: &str) -> Result<String, String>
         &similar
     };
     Err(format!("there is no schedule `{wanted}`{hint}"))
+}
+
+/// The name of one function must not pause, resume or run the others of its `schedule`.
+fn check_unshared(schedule: &ScheduleSummary, wanted: &str) -> Result<(), String> {
+    if schedule.name == wanted || schedule.targets.iter().all(|target| *target == schedule.targets[0]) {
+        return Ok(());
+    }
+    let (name, targets) = (cell(&schedule.name), cell(&schedule.targets.join(", ")));
+    Err(format!(
+        "the schedule {name} runs several functions ({targets}); name the schedule to act on all of them, or stop one \
+         with `whisp rule disable`"
+    ))
 }
 
 /// Its name and those of its targets, each also without its package or app.
@@ -237,6 +252,17 @@ fn route() -> Route {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_function_does_not_select_a_schedule_that_it_shares() {
+        let shared =
+            json!({ "name": "nightly", "targets": ["p/a", "p/b"], "kind": "function", "when": "", "state": "active" });
+        let schedules = [serde_json::from_value(shared).unwrap()];
+        assert_eq!(select(&schedules, "nightly").unwrap(), "nightly");
+        for wanted in ["p/a", "b"] {
+            assert!(select(&schedules, wanted).unwrap_err().contains("runs several functions (p/a, p/b)"));
+        }
+    }
 
     #[test]
     fn a_name_selects_exactly_one_schedule() {
