@@ -90,6 +90,8 @@ impl Table {
     /// The latest purge of each namespace, by its name.
     #[doc(hidden)]
     pub const PURGES: Self = Self(39);
+    /// The deployments that are under way in each namespace, at the key `{namespace}/`.
+    pub const DEPLOYMENT_LOCKS: Self = Self(40);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -112,6 +114,7 @@ impl Table {
             | Self::APP_SCHEDULE_SETS
             | Self::APP_INCARNATIONS => FeatureLevel::V5,
             Self::PURGES => FeatureLevel::V7,
+            Self::DEPLOYMENT_LOCKS => FeatureLevel::V8,
             _ => FeatureLevel::V2,
         }
     }

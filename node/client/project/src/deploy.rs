@@ -6,6 +6,9 @@
 //! | `check`, `runtimes` | Validate limits, references and runtimes against the host |
 //! | `plan`, `compare`, `triggers`, `apis`, `apps`, `schedules` | Compare each entity with the stored one and produce steps |
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
+//! | `manual_changes`, `fingerprints` | Tell an edit of the manifest from a change on the host |
+//! | `dependents` | Finds the work and data that a plan would destroy |
+//! | `lock` | Makes the deployments of one project take turns |
 //! | `variable_files` | Stops at code that would lack the variables of a local file such as `.env` |
 //! | `host_names` | Chooses and checks the host names of apps |
 //! | `purged` | Stops at an entity that calls a purged namespace |
@@ -28,12 +31,16 @@ mod check;
 mod closing;
 pub(crate) mod command;
 mod compare;
+pub(crate) mod dependents;
+mod fingerprints;
 mod hidden;
 mod host_names;
 mod images;
 mod ingress;
 mod interruption;
 mod load_checks;
+mod lock;
+mod manual_changes;
 mod plan;
 mod purged;
 mod removal;
@@ -48,12 +55,13 @@ mod variable_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use whisp_client::{Client, commands::api::closed_actions};
+use whisp_client::{Client, commands::api::closed_actions, dependents::Findings, platform};
 
 pub(crate) use self::apply::Safety;
 pub use self::report::{Change, Endpoint, Operation, Report};
 use self::{
-    apply::Execution, interruption::Interruption, plan::Planner, removal::Selection, report::ChangeLine, step::Step,
+    apply::Execution, interruption::Interruption, lock::DeploymentLock, plan::Planner, removal::Selection,
+    report::ChangeLine, step::Step,
 };
 use crate::{
     Error, Problem, Project,
@@ -67,6 +75,8 @@ use crate::{
 pub struct Deployer {
     client: Client,
     safety: Safety,
+    /// Whether a deployment goes ahead although work or data would be lost.
+    pub(crate) accepts_losses: bool,
     /// What earlier calls deployed. The value is the entity's serialization, or `None` after a failed call.
     deployed: BTreeMap<Id, Option<Vec<u8>>>,
 }
@@ -77,7 +87,7 @@ impl Deployer {
     }
 
     pub(crate) fn with_safety(client: Client, safety: Safety) -> Self {
-        Self { client, safety, deployed: BTreeMap::new() }
+        Self { client, safety, accepts_losses: false, deployed: BTreeMap::new() }
     }
 
     /// Writes what differs from the host, and deletes what earlier calls deployed and `project` no longer has. Entities
@@ -113,7 +123,8 @@ impl Deployer {
         let dropped: BTreeSet<Id> = self.deployed.keys().filter(|id| !current.contains_key(*id)).cloned().collect();
         let removal = (!dropped.is_empty()).then_some(Selection::Listed(&dropped));
 
-        let plan = Plan::deployment(
+        let lock = DeploymentLock::acquire(host, project)?;
+        let mut plan = Plan::deployment(
             host,
             project,
             &Options {
@@ -126,6 +137,8 @@ impl Deployer {
                 unchanged: &unchanged,
             },
         )?;
+        plan.lock = lock;
+        plan.findings.enforce(self.accepts_losses)?;
         self.deployed.extend(current.keys().filter(|id| !unchanged.contains(*id)).map(|id| (id.clone(), None)));
         let mut on_step = |step: &Step| on_change(&step.change, step.lines());
         let mut report = Execution::new(host, plan, &Interruption::default(), &mut on_step).run(project)?;
@@ -159,6 +172,10 @@ struct Plan {
     /// Like `unchanged`, but a trigger and its feed count separately, as they do when they change.
     unchanged_with_feeds: usize,
     warnings: Vec<String>,
+    /// What depends on the entities that the steps change.
+    findings: Findings,
+    /// Taken before the host is read for a plan that is applied.
+    lock: DeploymentLock,
 }
 
 impl Plan {
@@ -172,6 +189,7 @@ impl Plan {
         planner.is_applied = options.is_applied;
         planner.no_cache = options.no_cache;
         planner.keeps_history = options.safety == Safety::Checked;
+        planner.finds_manual_changes = finds_manual_changes(host)?;
         planner.check(&removal.steps.iter().map(Step::id).collect(), options.strict)?;
         let mut plan = Self { safety: options.safety, ..Self::default() };
         for entity in &project.entities {
@@ -196,6 +214,7 @@ impl Plan {
         );
         plan.steps.append(&mut removal.steps);
         plan.warnings.append(&mut removal.warnings);
+        plan.findings = dependents::find(host, project, &plan.steps)?;
         Ok(plan)
     }
 
@@ -205,6 +224,18 @@ impl Plan {
         let urls = self.steps.iter().filter_map(webhook).collect();
         let changes = self.steps.into_iter().map(|step| step.change).collect();
         Report { changes, unchanged: self.unchanged, urls, warnings: self.warnings }
+    }
+}
+
+/// Fingerprints would let a viewer guess the values of inputs, so they need a host that hides them.
+fn finds_manual_changes(host: &Host) -> Result<bool, whisp_client::Error> {
+    if platform::is_wsk() || !host.shows_own_parameters {
+        return Ok(false);
+    }
+    match host.client.build_support() {
+        // Release 0.3 refuses unknown routes to roles below owner.
+        Err(error) if error.status() == Some(403) => Ok(false),
+        support => Ok(support?.hides_fingerprints),
     }
 }
 

@@ -32,7 +32,7 @@ impl FunctionSchedule {
         let feed = Feed { action: alarm, inputs: self.alarm_inputs(), inherited: Map::new() };
         let mut trigger = Entity::new(trigger_name(function), at, Spec::Trigger(Some(feed)));
         trigger.annotations.insert(ANNOTATION.to_owned(), function.into());
-        let rule = Spec::Rule { trigger: own(&trigger.name), action: own(function), active: true };
+        let rule = Spec::Rule { trigger: own(&trigger.name), action: own(function), active: None };
         [trigger, Entity::new(rule_name(function), at, rule)]
     }
 

@@ -50,6 +50,8 @@ pub(crate) struct Stored {
     pub trigger: Value,
     pub action: Value,
     pub status: Value,
+    /// The rules that are attached to a trigger, by `namespace/name`.
+    pub rules: Value,
     /// The namespaces that it calls, and that were purged after it was written.
     #[serde(rename = "purgedNamespaces")]
     pub purged_namespaces: Vec<String>,
@@ -256,6 +258,22 @@ impl Host {
         };
         // The host answers now, so a second failure is due to the code and not to an election.
         self.get(&route).or_else(|error| if may_lack_code(&error) { Ok(without_code) } else { Err(error) })
+    }
+
+    /// The entity's own parameters with these `keys`, for a `PUT` that keeps them. A comparison reads only digests of
+    /// encrypted ones.
+    pub fn parameters_to_keep(&self, collection: &str, relative: &str, keys: &[String]) -> Result<Vec<Value>, Error> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let route = route(collection, &self.own(relative)).query("code", false).query("inherited", false);
+        let stored: Stored = self.client.get_as(&route)?;
+        Ok(stored
+            .parameters
+            .iter()
+            .filter(|parameter| keys.contains(&parameter.key))
+            .map(Parameter::to_request)
+            .collect())
     }
 
     /// The canary of `action`. `None` also on a host without versions: OpenWhisk, or Whisp below feature level 2.

@@ -1,6 +1,6 @@
 //! The annotation in which a deployment records what the host's API does not tell the next one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hmac::{Hmac, Mac};
 use protocol::annotations::SECRETS;
@@ -35,6 +35,9 @@ pub(crate) struct Marker {
     /// The `dateChanged` of the built-in feed that `digest` describes. Another date means a manual change.
     #[serde(rename = "feedChanged", skip_serializing_if = "Option::is_none")]
     pub feed_changed: Option<u64>,
+    /// A fingerprint of each part that came from the manifest, by which the next deployment recognizes manual changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written: Option<BTreeMap<String, String>>,
     /// Asks the host to keep a function's earlier versions, as far as the quota allows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub history: bool,

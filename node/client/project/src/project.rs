@@ -57,6 +57,11 @@ impl Project {
         self.declared_name.as_deref().unwrap_or(&self.directory_name)
     }
 
+    /// The `owner` of a stored entity, unless that is this project.
+    pub(crate) fn other_than_itself<'o>(&self, owner: Option<&'o str>) -> Option<&'o str> {
+        owner.filter(|owner| self.declared_name.as_deref() != Some(*owner))
+    }
+
     pub fn warnings(&self) -> &[Problem] {
         &self.warnings
     }
@@ -142,12 +147,19 @@ pub(crate) struct Entity {
 
 #[derive(Clone, Serialize)]
 pub(crate) enum Spec {
-    Package { public: bool },
+    Package {
+        public: bool,
+    },
     Binding(Reference),
     Action(Action),
     Sequence(Vec<Reference>),
     Trigger(Option<Feed>),
-    Rule { trigger: Reference, action: Reference, active: bool },
+    /// `active` is `None` if the manifest gives no `status`.
+    Rule {
+        trigger: Reference,
+        action: Reference,
+        active: Option<bool>,
+    },
     Route(Route),
     Api(Value),
 }

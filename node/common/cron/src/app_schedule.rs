@@ -33,7 +33,7 @@ pub struct ScheduleSettings {
     pub timeout_ms: Option<u64>,
     #[serde(default)]
     pub retries: u32,
-    /// A manifest declares it, so `whisp deploy` removes it once the manifest no longer does.
+    /// It is as a manifest declares it, so `whisp deploy` changes and removes it with the manifest.
     #[serde(default)]
     pub managed: bool,
 }

@@ -47,7 +47,7 @@ pub(crate) fn digest_encrypted(keyring: &Keyring, parameters: &mut Parameters) {
     }
 }
 
-/// Hides the secret of a web action, and the digest of a feed's inputs, with which a password could be guessed.
+/// Hides the secret of a web action, and a project's digests of inputs, with which a password could be guessed.
 pub(crate) fn hide_annotations(role: Role, annotations: &mut Parameters) {
     if role >= Role::Deployer {
         return;
@@ -57,9 +57,10 @@ pub(crate) fn hide_annotations(role: Role, annotations: &mut Parameters) {
             annotation.value = RawJson::string(HIDDEN);
         } else if annotation.key == PROJECT
             && let Ok(mut marker) = annotation.value.read::<Value>()
-            && let Some(digest) = marker.get_mut("digest")
         {
-            *digest = HIDDEN.into();
+            marker.get_mut("digest").into_iter().for_each(|digest| *digest = HIDDEN.into());
+            let fingerprints = marker.get_mut("written").and_then(Value::as_object_mut);
+            fingerprints.into_iter().flat_map(|all| all.values_mut()).for_each(|it| *it = HIDDEN.into());
             annotation.value = marker.into();
         }
     }

@@ -75,6 +75,7 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
         uploaded_images: Some(large_code::image_support(call)),
         streams: true,
         versioned_schedules: call.state.groups.has_level(FeatureLevel::V5),
+        hides_fingerprints: call.state.groups.has_level(FeatureLevel::V8),
         forks: true,
         plans: true,
         programs: true,

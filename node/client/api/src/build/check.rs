@@ -28,7 +28,9 @@ fn outcome_of(reply: Reply) -> Result<LoadOutcome, Error> {
     match reply.status {
         // An older node behind the same address answers 403 or 404, and a proxy may give up. If the request itself
         // is at fault, its `PUT` fails too.
-        403..=405 | 429 | 502..=504 => Ok(LoadOutcome::Skipped { reason: reply.error().to_string() }),
+        403..=405 | 502..=504 => Ok(LoadOutcome::Skipped { reason: reply.error().to_string() }),
+        // The queue of builds is full.
+        429 => Ok(LoadOutcome::Busy),
         _ => reply.success()?.json(),
     }
 }

@@ -16,11 +16,13 @@ use whisp_client::{
         suggest,
         table::{cell, print_table, time_cell},
     },
+    dependents::{Findings, Safeguard},
     output::{self, bold},
 };
 use whisp_public_api::bodies::{
     Received,
     apps::{AppStats, AppSummary, AppVersionStats},
+    dependents::{Change, DependentsQuery, Effect, Kind},
     schedules::ListedAppSchedule,
     tasks::TaskSummary,
 };
@@ -28,6 +30,7 @@ use whisp_public_api::bodies::{
 use super::{hosts::Hosts, ingress, is_app, own_name, schedule, tags};
 use crate::{
     Error,
+    deploy::dependents::confirm_deletion,
     host::{self, Host, Stored},
 };
 
@@ -49,6 +52,11 @@ pub struct Delete {
     /// Also release its host names, so that any namespace can take its labels
     #[arg(long)]
     release_hosts: bool,
+    /// Do not ask on a terminal
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    safeguard: Safeguard,
 }
 
 impl Target {
@@ -229,6 +237,14 @@ fn print_requests(stats: &AppStats) -> Result<(), Error> {
 impl Delete {
     pub(super) fn run(self) -> Result<(), Error> {
         let (host, name, _) = self.target.open()?;
+        let query = DependentsQuery { project: None, changes: vec![Change::new(Kind::Action, &name, Effect::Delete)] };
+        let findings = Findings::ask(&host.client, &host.namespace, &query)?;
+        if !self.safeguard.decide(&findings, &format!("delete app {name}"), self.target.connection.json)? {
+            return Ok(());
+        }
+        if !(self.yes || self.safeguard.force) {
+            confirm_deletion(&[&name])?;
+        }
         let hosts = Hosts::read(&host)?;
         let names: Vec<&str> = hosts.of(&name).map(|claim| claim.host.as_str()).collect();
         let deleted = host.client.delete(&host::route("actions", &host.own(&name)));

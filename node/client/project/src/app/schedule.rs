@@ -39,6 +39,9 @@ pub enum Command {
         app: Target,
         /// The name of the schedule
         schedule: String,
+        /// Remove it even if a manifest declares it; the next `whisp deploy` then adds it again
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -70,7 +73,7 @@ impl Command {
         match self {
             Self::List(app) => list(&app),
             Self::Set(set) => set.run(),
-            Self::Remove { app, schedule } => remove(&app, &schedule),
+            Self::Remove { app, schedule, force } => remove(&app, &schedule, force),
         }
     }
 }
@@ -87,31 +90,40 @@ impl Set {
         }
         let verb = if current.is_some() { "changed" } else { "added" };
         let current = current.map(|schedule| schedule.settings).unwrap_or_default();
+        let was_managed = current.managed;
         let settings = ScheduleSettings {
             command: if self.command.is_empty() { current.command } else { shell_command(&self.command) },
             cron: self.cron.unwrap_or(current.cron),
             timezone: self.timezone.or(current.timezone),
             timeout_ms: self.timeout.or(current.timeout_ms),
             retries: self.retries.unwrap_or(current.retries),
-            managed: current.managed,
+            managed: false,
         };
         let stored = host.client.put(&route(&host, &app, name), &settings);
         let stored = stored.map_err(|error| error.context(format_args!("cannot set the schedule {name}")))?;
+        if was_managed {
+            output::warning(
+                "a manifest declares this schedule, so `whisp deploy` is refused until it has the change too",
+            );
+        }
         report(&self.app.connection, verb, &app, &stored.json()?)
     }
 }
 
-fn remove(target: &Target, name: &str) -> Result<(), Error> {
+fn remove(target: &Target, name: &str, force: bool) -> Result<(), Error> {
     let (host, app) = open(target)?;
+    if !force && read(&host, &app)?.iter().any(|schedule| schedule.name == name && schedule.settings.managed) {
+        return Err(Error::Failed(format!(
+            "a manifest declares the schedule {name}, so the next `whisp deploy` would add it again; remove it there, stop \
+             it with `whisp schedule pause {app}:{name}`, or add --force"
+        )));
+    }
     let removed = host.client.delete(&route(&host, &app, name));
     let removed = removed.map_err(|error| error.context(format_args!("cannot remove the schedule {name}")))?;
     report(&target.connection, "removed", &app, &removed.json()?)
 }
 
 fn report(connection: &Connection, verb: &str, app: &str, status: &Received<AppScheduleStatus>) -> Result<(), Error> {
-    if status.schedule.settings.managed {
-        output::warning("a manifest declares this schedule, so the next `whisp deploy` undoes the change");
-    }
     if connection.json {
         return Ok(output::json(status)?);
     }

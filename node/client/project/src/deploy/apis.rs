@@ -6,16 +6,17 @@ use whisp_client::{
     Error,
     swagger::{OWN_URL, foreign_targets, path_parameters, restrict_document, restrict_operation},
 };
+use whisp_public_api::bodies::dependents::Dependent;
 
 use super::{
-    compare,
+    compare, dependents,
     plan::Planner,
     step::{Request, Step},
 };
 use crate::{
     manifest::as_text,
     marker::{self, Marker, SWAGGER_MARKER},
-    project::{Entity, Route},
+    project::{Entity, Route, Spec},
     swagger,
 };
 
@@ -65,8 +66,9 @@ impl Planner<'_> {
             apidoc["pathParameters"] = parameters.into();
         }
         let create = host.gateway("createApi.http").query("responsetype", &route.response);
-        let step = self.step(entity, details, vec![Request::Post(create, json!({ "apidoc": apidoc }))]);
-        if step.is_some() {
+        let mut step = self.step(entity, details, vec![Request::Post(create, json!({ "apidoc": apidoc }))]);
+        if let Some(step) = &mut step {
+            step.losses.extend(self.takeover(entity, &route.base_path)?);
             self.check_creation(entity, &route.base_path, apidoc, Some(&route.response))?;
         }
         Ok(step)
@@ -82,11 +84,13 @@ impl Planner<'_> {
         self.warnings.extend(warnings.into_iter().map(|warning| entity.at.problem(warning).to_string()));
         swagger::retarget(&mut document, "_", &host.namespace, host.client.first_host());
         document[SWAGGER_MARKER] = json!(marker);
-        let details = self.stored_document(&entity.name)?.map(|stored| {
+        let stored = self.stored_document(&entity.name)?;
+        let is_same_file = stored.is_some_and(|stored| Marker::read(stored.get(SWAGGER_MARKER)) == marker);
+        let details = stored.map(|stored| {
             let has_same_operations = swagger::operations(stored).count() == swagger::operations(&document).count();
             // The host adds members to a document, and rewrites the ones that are not compared here.
             let is_same = has_same_operations
-                && Marker::read(stored.get(SWAGGER_MARKER)) == marker
+                && is_same_file
                 && stored[OWN_URL] == document[OWN_URL]
                 && [
                     CREDENTIALS,
@@ -102,11 +106,39 @@ impl Planner<'_> {
         });
         let apidoc = json!({ "namespace": host.namespace, "swagger": document.to_string() });
         let create = Request::Post(host.gateway("createApi.http"), json!({ "apidoc": apidoc }));
-        let step = self.step(entity, details, vec![create]);
-        if step.is_some() {
+        let mut step = self.step(entity, details, vec![create]);
+        if let Some(step) = &mut step {
+            step.losses.extend(self.takeover(entity, &entity.name)?);
+            if self.finds_manual_changes && is_same_file && !step.change.details.is_empty() {
+                let text = "a change since its last deployment would be undone".to_owned();
+                step.losses.push(dependents::manual_change(entity.kind(), &entity.name, text));
+            }
             self.check_creation(entity, &entity.name, apidoc, None)?;
         }
         Ok(step)
+    }
+
+    /// The loss if `entity`, a route or an API, replaces something of another project. A stored route belongs to the project
+    /// of its Swagger document or of its action.
+    fn takeover(&mut self, entity: &Entity, base_path: &str) -> Result<Option<Dependent>, Error> {
+        let (host, project) = (self.host, self.project);
+        let loss = |owner: Option<&str>| {
+            project.other_than_itself(owner).map(|owner| dependents::takeover(entity.kind(), &entity.name, owner))
+        };
+        let Some(document) = self.stored_document(base_path)? else { return Ok(None) };
+        let is_api = matches!(entity.spec, Spec::Api(_));
+        let replaced: Vec<_> = swagger::operations(document).filter(|it| is_api || it.name == entity.name).collect();
+        if let Some(marker) = document.get(SWAGGER_MARKER).filter(|_| is_api || !replaced.is_empty()) {
+            return Ok(loss(marker["name"].as_str()));
+        }
+        let actions: Vec<String> = replaced.iter().filter_map(|it| it.action_in(&host.namespace)).collect();
+        for action in actions {
+            let annotations = self.lookup("actions", &host.own(&action))?.found().unwrap_or_default().annotation_map();
+            if let Some(loss) = loss(marker::owner(&annotations)) {
+                return Ok(Some(loss));
+            }
+        }
+        Ok(None)
     }
 
     /// Runs the gateway's own validation on a creation, after the earlier ones for the same API.

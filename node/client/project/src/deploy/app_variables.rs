@@ -9,7 +9,7 @@ use whisp_client::Error;
 
 use crate::{
     app::environment::secrets_in,
-    host::{self, Host, Parameter, Stored},
+    host::{Host, Stored},
     marker::{MARKER, Marker},
     project::Entity,
 };
@@ -55,14 +55,11 @@ impl KeptVariables {
         (!names.is_empty()).then(|| format!("app {app} keeps variables that the manifest lacks; {remedy}"))
     }
 
-    /// Adds the variables to the `body` of the app's `PUT`. The comparison has read only digests of encrypted ones.
+    /// Adds the variables to the `body` of the app's `PUT`.
     pub fn add_to(&self, body: &mut Value, host: &Host, app: &str) -> Result<(), Error> {
-        let Some(parameters) = body["parameters"].as_array_mut().filter(|_| !self.variables.is_empty()) else {
-            return Ok(());
-        };
-        let stored: Stored = host.client.get_as(&host::route("actions", &host.own(app)).query("code", false))?;
-        let kept = stored.parameters.iter().filter(|parameter| self.variables.contains(&parameter.key));
-        parameters.extend(kept.map(Parameter::to_request));
+        if let Some(parameters) = body["parameters"].as_array_mut() {
+            parameters.extend(host.parameters_to_keep("actions", app, &self.variables)?);
+        }
         Ok(())
     }
 }

@@ -116,6 +116,7 @@ impl<'a> Execution<'a> {
             if !self.interruption.begin_change(&subject) {
                 return Err(whisp_client::Error::Reported(signals::INTERRUPTED as u8).into());
             }
+            self.plan.lock.check()?;
             if self.plan.safety != Safety::None && operation != Operation::Delete {
                 self.journal.record(self.host, step);
             }

@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use serde_json::json;
-use whisp_client::{Connection, output};
+use whisp_client::{Connection, dependents::Findings, output};
 
 use super::{
     Operation, Options, Plan, Report, Safety, advice,
     apply::Execution,
-    endpoints,
+    dependents, endpoints,
     interruption::Interruption,
+    lock::DeploymentLock,
     namespace_problems,
     removal::{self, Selection},
     report::ChangeLine,
@@ -43,19 +44,25 @@ pub struct UndeployArguments {
     /// Validate the project and show the changes without making them
     #[arg(long, alias = "preview")]
     dry_run: bool,
+    /// Go ahead even if work or data would be lost
+    #[arg(long)]
+    force: bool,
+    /// Do not ask before deleting an app
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     connection: Connection,
 }
 
 /// The arguments of `whisp deploy`.
 #[derive(clap::Args)]
+#[command(mut_arg("force", |argument| argument.help(
+    "Go ahead even if work, data or manual changes would be lost; also write every entity and feed, even if it looks unchanged"
+)))]
 pub struct DeployArguments {
     /// Also delete what the project deployed earlier and no longer declares; needs `project.name`
     #[arg(long, alias = "managed")]
     prune: bool,
-    /// Write every entity and restart every feed, even if it looks unchanged
-    #[arg(long)]
-    force: bool,
     /// Install and build every app and action again, even if nothing has changed
     #[arg(long)]
     no_cache: bool,
@@ -70,7 +77,7 @@ pub struct DeployArguments {
 }
 
 pub(crate) fn deploy(
-    DeployArguments { prune, force, no_cache, no_check, strict, common }: DeployArguments,
+    DeployArguments { prune, no_cache, no_check, strict, common }: DeployArguments,
 ) -> Result<(), Error> {
     let files = common.files.at(common.path.as_deref()).or_enclosing();
     let Reading { project, mut problems, .. } = files.read(Purpose::Deploy, &mut Vec::new())?;
@@ -83,7 +90,8 @@ pub(crate) fn deploy(
     let removal = name.filter(|_| prune && problems.is_empty()).map(Selection::Abandoned);
     let safety = Safety::of_command(no_check);
     let is_applied = !common.dry_run && problems.is_empty();
-    let options = Options { removal, force, no_cache, strict, is_applied, safety, unchanged: &BTreeSet::new() };
+    let options =
+        Options { removal, force: common.force, no_cache, strict, is_applied, safety, unchanged: &BTreeSet::new() };
     let apps: Vec<&Entity> = project.entities.iter().filter(|entity| is_applied && entity.app().is_some()).collect();
     let mut has_rollouts = false;
     let (host, plan) = common.prepare(&project, problems, |host| {
@@ -98,6 +106,7 @@ pub(crate) fn deploy(
         }
         Ok(plan)
     })?;
+    common.approve(&plan)?;
     let interruption = Interruption::default();
     // The host completes or undoes a rollout without this command.
     let is_one_rollout = has_rollouts && matches!(plan.steps.as_slice(), [only] if only.is_app);
@@ -137,9 +146,11 @@ pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
     let plan = |host: &Host| {
         let mut plan = removal::plan(host, &project, Selection::Declared)?;
         super::schedules::add_removals(host, &project, &mut plan)?;
+        plan.findings = dependents::find(host, &project, &plan.steps)?;
         Ok(plan)
     };
     let (host, plan) = arguments.prepare(&project, problems, plan)?;
+    arguments.approve(&plan)?;
     let summary = Summary::of(&plan);
     let report = arguments.execute(&host, &project, plan, &Interruption::default())?;
     arguments.print(&host, &project, report, &summary, &[])
@@ -149,11 +160,13 @@ pub(crate) fn undeploy(arguments: UndeployArguments) -> Result<(), Error> {
 struct Summary {
     changes: Vec<ChangeLine>,
     unchanged: usize,
+    findings: Findings,
 }
 
 impl Summary {
     fn of(plan: &Plan) -> Self {
-        Self { changes: plan.steps.iter().flat_map(Step::lines).collect(), unchanged: plan.unchanged_with_feeds }
+        let changes = plan.steps.iter().flat_map(Step::lines).collect();
+        Self { changes, unchanged: plan.unchanged_with_feeds, findings: plan.findings.clone() }
     }
 }
 
@@ -177,13 +190,30 @@ impl UndeployArguments {
                 return Err(Error::invalid(mismatches));
             }
             problems.extend(mismatches);
-            plan(&host).map(|plan| (host, plan))
+            let is_applied = !self.dry_run && problems.is_empty();
+            let lock = if is_applied { DeploymentLock::acquire(&host, project)? } else { DeploymentLock::default() };
+            plan(&host).map(|plan| (host, Plan { lock, ..plan }))
         });
         match planned {
             Err(Error::Invalid(more)) => Err(Error::invalid([problems, more].concat())),
             _ if !problems.is_empty() => Err(Error::invalid(problems)),
             planned => planned,
         }
+    }
+
+    /// Shows the plan's warnings. Unless this is a dry run, it then refuses a loss, and asks before the deletion of apps.
+    fn approve(&self, plan: &Plan) -> Result<(), Error> {
+        plan.warnings.iter().for_each(output::warning);
+        if self.dry_run {
+            return Ok(());
+        }
+        plan.findings.enforce(self.force)?;
+        let deleted = plan.steps.iter().filter(|step| step.is_app && step.change.operation == Operation::Delete);
+        let apps: Vec<&str> = deleted.map(|step| step.change.name.as_str()).collect();
+        if apps.is_empty() || self.yes || self.force {
+            return Ok(());
+        }
+        Ok(dependents::confirm_deletion(&apps)?)
     }
 
     fn execute(
@@ -193,8 +223,6 @@ impl UndeployArguments {
         plan: Plan,
         interruption: &Interruption,
     ) -> Result<Report, Error> {
-        // Shown first, because a failed change ends the command.
-        plan.warnings.iter().for_each(output::warning);
         let shown = plan.warnings.len();
         if self.dry_run {
             return Ok(plan.describe());
@@ -223,6 +251,7 @@ impl UndeployArguments {
             let mut document = json!(report);
             (document["namespace"], document["dryRun"]) = (json!(host.namespace), json!(self.dry_run));
             document["deploymentFile"] = json!(project.deployment_file);
+            document["dependents"] = json!(summary.findings.all());
             if !access.is_empty() {
                 document["access"] = access.iter().map(|note| (note.app.as_str(), note.access.as_str())).collect();
             }
@@ -232,6 +261,7 @@ impl UndeployArguments {
             for change in &summary.changes {
                 output::line(&format!("would {} {}", change.operation.verb(), change.subject))?;
             }
+            summary.findings.show(self.force)?;
         }
         let mut counts = Vec::new();
         for operation in [Operation::Create, Operation::Update, Operation::Delete] {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The `encryption` of a parameter whose value is the digest of its JSON text.
-const DIGEST: &str = "sha256";
+pub(super) const DIGEST: &str = "sha256";
 
 /// Whether `stored` is `declared` after a round trip through JSON, which may write a number in another way.
 pub(super) fn is_same(declared: &Value, stored: &Value) -> bool {

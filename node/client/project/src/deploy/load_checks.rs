@@ -1,6 +1,9 @@
 //! Has the host build and initialize the functions that a plan changes, before anything is replaced.
 
-use std::{collections::BTreeSet, thread};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    thread,
+};
 
 use protocol::EntityName;
 use protocol::annotations::{EXEC, PROVIDE_API_KEY};
@@ -27,7 +30,7 @@ use crate::{
     EntityKind, Error, Project,
     app::is_app,
     host::Host,
-    project::{Entity, Inputs, Spec, split_package},
+    project::{Entity, Spec, split_package},
 };
 
 /// More would take containers from the functions that serve.
@@ -38,8 +41,8 @@ const MIN_FOR_CONCURRENCY: usize = 8;
 pub(super) struct LoadChecks<'a> {
     host: &'a Host,
     project: &'a Project,
-    /// Cleared once the node has been busy, so that a deployment waits for it only once.
-    waits: bool,
+    /// The parameters of the packages that the deployment writes, as their requests have them.
+    packages: BTreeMap<String, Value>,
     /// The functions whose check has ended without a failure.
     passed: BTreeSet<String>,
     pub warnings: Vec<String>,
@@ -68,7 +71,7 @@ struct CheckBody<'a> {
     #[serde(flatten)]
     action: Option<&'a Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    package_parameters: Option<Value>,
+    package_parameters: Option<&'a Value>,
 }
 
 impl<'a> Function<'a> {
@@ -95,7 +98,13 @@ impl<'a> LoadChecks<'a> {
     pub fn of(host: &'a Host, project: &'a Project, steps: &[Step]) -> Result<Option<Self>, Error> {
         let is_needed = steps.iter().any(|step| Function::written_by(step).is_some() || changes_package_inputs(step));
         let is_possible = is_needed && has_checks(host)?;
-        Ok(is_possible.then(|| Self { host, project, waits: true, passed: BTreeSet::new(), warnings: Vec::new() }))
+        let parameters_of = |step: &Step| match step.requests.first() {
+            Some(Request::Put(_, body)) => Some((step.change.name.clone(), body["parameters"].clone())),
+            _ => None,
+        };
+        let packages = steps.iter().filter(|step| step.change.entity == EntityKind::Package).filter_map(parameters_of);
+        let packages = packages.collect();
+        Ok(is_possible.then(|| Self { host, project, packages, passed: BTreeSet::new(), warnings: Vec::new() }))
     }
 
     /// Checks what has not passed yet, and gives each step the outcome of its build.
@@ -167,14 +176,16 @@ impl<'a> LoadChecks<'a> {
     /// The inner error stops the deployment.
     fn check(&mut self, function: &Function<'_>) -> Result<Result<Preparation, LoadFailure>, whisp_client::Error> {
         let name = &function.name;
-        let (outcome, preparation) = match self.send(function, self.package_inputs(name), self.waits) {
+        let (outcome, preparation) = match self.send(function, self.package_inputs(name), true) {
             // The deployment does not write it, so it may well have a kind or a secret that is gone.
             Err(error) if function.body.is_none() && error.status().is_some() => {
                 (LoadOutcome::Skipped { reason: error.to_string() }, Preparation::None)
             }
             sent => sent?,
         };
-        self.waits &= !matches!(outcome, LoadOutcome::Busy);
+        if let Some(cause) = outcome.skip_reason().filter(|_| matches!(outcome, LoadOutcome::Busy)) {
+            return Err(too_busy(name, cause));
+        }
         if let Some(reason) = outcome.skip_reason() {
             self.warnings.push(format!("{name} is not checked. {reason}"));
         }
@@ -192,7 +203,7 @@ impl<'a> LoadChecks<'a> {
             return None;
         }
         if !function.is_new {
-            let (stored, _) = self.send(&Function::stored(&function.name), None, self.waits).ok()?;
+            let (stored, _) = self.send(&Function::stored(&function.name), None, true).ok()?;
             return matches!(stored, LoadOutcome::Failed(_))
                 .then(|| "but neither can the version that is in service".to_owned());
         }
@@ -200,9 +211,10 @@ impl<'a> LoadChecks<'a> {
         let binds_package =
             |entity: &&Entity| matches!(&entity.spec, Spec::Binding(provider) if provider.name == package);
         let working = self.project.entities.iter().filter(binds_package).find(|binding| {
-            let mut inputs = self.package_inputs(&function.name).cloned().unwrap_or_default();
+            let declared = self.declared(EntityKind::Package, package);
+            let mut inputs = declared.map(|package| package.parameters.clone()).unwrap_or_default();
             inputs.extend(binding.parameters.clone());
-            matches!(self.send(function, Some(&inputs), self.waits), Ok((LoadOutcome::Loaded { .. }, _)))
+            matches!(self.send(function, Some(&parameters(&inputs)), true), Ok((LoadOutcome::Loaded { .. }, _)))
         });
         working.map(|binding| format!("except through the binding {}", binding.name))
     }
@@ -211,10 +223,10 @@ impl<'a> LoadChecks<'a> {
     fn send(
         &self,
         function: &Function<'_>,
-        package_inputs: Option<&Inputs>,
+        package_inputs: Option<&Value>,
         waits: bool,
     ) -> Result<(LoadOutcome, Preparation), whisp_client::Error> {
-        let body = &CheckBody { action: function.body, package_parameters: package_inputs.map(parameters) };
+        let body = &CheckBody { action: function.body, package_parameters: package_inputs };
         let code = function.body.and_then(|body| body["exec"]["code"].as_str());
         let name = &self.host.own(&function.name);
         FunctionUpdate { client: &self.host.client, name, body, code, build: &function.build, waits }.check()
@@ -239,7 +251,7 @@ impl<'a> LoadChecks<'a> {
     fn try_apps(&mut self, package: &str, steps: &[Step]) -> Result<Vec<Failure>, whisp_client::Error> {
         let replaced = steps.iter().filter(|step| step.is_app && step.replaces_entity());
         let except = replaced.map(|step| step.change.name.clone()).collect();
-        let inputs = self.declared(EntityKind::Package, package).map(|package| parameters(&package.parameters));
+        let inputs = self.packages.get(package);
         let invalid =
             |cause: String| whisp_client::Error::Failed(format!("cannot check the apps of {package}: {cause}"));
         let name = EntityName::new(package).map_err(|error| invalid(error.to_string()))?;
@@ -258,6 +270,8 @@ impl<'a> LoadChecks<'a> {
             if outcome == TrialOutcome::Failed {
                 let lines = cause.iter().chain(&lines).map(|line| format!("  {}", output::clean(line))).collect();
                 failures.push(Failure { name, lines, may_need_new_entities: false });
+            } else if outcome == TrialOutcome::Busy {
+                return Err(too_busy(&name, &cause.unwrap_or_default()));
             } else if outcome != TrialOutcome::Passed {
                 self.warnings.push(format!("{name} is not checked. {}", cause.unwrap_or_default()));
             }
@@ -275,8 +289,8 @@ impl<'a> LoadChecks<'a> {
         new.any(|step| declared(&step.change.name).is_some_and(|action| has_key || step.is_app || action.is_web()))
     }
 
-    fn package_inputs(&self, function: &str) -> Option<&'a Inputs> {
-        self.declared(EntityKind::Package, split_package(function).0).map(|package| &package.parameters)
+    fn package_inputs(&self, function: &str) -> Option<&Value> {
+        self.packages.get(split_package(function).0)
     }
 
     fn declared(&self, kind: EntityKind, name: &str) -> Option<&'a Entity> {
@@ -290,6 +304,13 @@ fn has_checks(host: &Host) -> Result<bool, whisp_client::Error> {
         Err(error) if error.status() == Some(403) => Ok(false),
         support => Ok(support?.checks),
     }
+}
+
+/// `cause` is a sentence.
+fn too_busy(name: &str, cause: &str) -> whisp_client::Error {
+    whisp_client::Error::Failed(format!(
+        "{name} cannot be checked now. {cause} Deploy again, or skip the check with --no-check"
+    ))
 }
 
 fn changes_package_inputs(step: &Step) -> bool {

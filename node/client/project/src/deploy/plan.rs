@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 use whisp_client::{Error, Name, build::PLAN_ANNOTATION, platform};
 
 use super::{
-    Operation, app_variables, compare, hidden,
+    Operation, app_variables, compare, dependents, fingerprints, hidden,
+    manual_changes::{MAX_RECORDED_INPUTS, ManualChanges},
     runtimes::Runtimes,
     step::{Request, Step},
 };
@@ -32,6 +33,12 @@ pub(super) struct Planner<'a> {
     pub is_applied: bool,
     /// Whether the functions that are written get the default history.
     pub keeps_history: bool,
+    /// Whether markers get fingerprints, and are searched for manual changes.
+    pub finds_manual_changes: bool,
+    /// Of the stored entities that have been compared.
+    pub manual_changes: HashMap<Id, ManualChanges>,
+    /// The other projects that those entities belong to.
+    other_owners: HashMap<Id, String>,
     pub runtimes: Runtimes,
     pub apis: Option<BTreeMap<String, Api>>,
     /// The built-in feeds, by trigger.
@@ -57,6 +64,9 @@ impl<'a> Planner<'a> {
             no_cache: false,
             is_applied: false,
             keeps_history: false,
+            finds_manual_changes: false,
+            manual_changes: HashMap::new(),
+            other_owners: HashMap::new(),
             runtimes,
             apis: None,
             feeds: None,
@@ -70,6 +80,18 @@ impl<'a> Planner<'a> {
 
     /// The steps that `entity` needs; none if it is stored as declared.
     pub fn steps(&mut self, entity: &Entity) -> Result<Vec<Step>, Error> {
+        let mut steps = self.declared_steps(entity)?;
+        if let Some(changes) = self.manual_changes.get(&entity.id()) {
+            changes.keep_in(&mut steps);
+            self.warnings.extend(changes.warning(entity));
+        }
+        if let Some((step, owner)) = steps.first_mut().zip(self.other_owners.get(&entity.id())) {
+            step.losses.insert(0, dependents::takeover(entity.kind(), &entity.name, owner));
+        }
+        Ok(steps)
+    }
+
+    fn declared_steps(&mut self, entity: &Entity) -> Result<Vec<Step>, Error> {
         let step = match &entity.spec {
             Spec::Package { .. } | Spec::Binding(_) => self.package(entity)?,
             Spec::Action(Action { app: Some(app), .. }) => {
@@ -115,6 +137,10 @@ impl<'a> Planner<'a> {
         details.extend((stored.provider() != provider).then(|| "location".to_owned()));
         details.extend((stored.publish != public && provider.is_none()).then(|| "public".to_owned()));
         details.extend(self.replaced_metadata(entity, &entity.annotations, &stored));
+        // Projects can share a package on which they agree. It stays with its owner, which is the one difference.
+        if details.len() == 1 && self.other_owners.contains_key(&entity.id()) && !self.force && !platform::is_wsk() {
+            return Ok(None);
+        }
         let changes_variables = compare::has_variable(&details, &entity.parameters, &stored);
         let Some(mut step) = self.step(entity, Some(details), vec![self.put(entity, body)]) else { return Ok(None) };
         step.changes_variables = changes_variables;
@@ -278,14 +304,27 @@ impl<'a> Planner<'a> {
         let warning =
             stored.as_mut().filter(|_| self.host.hides_values).and_then(|it| hidden::assume_unchanged(entity, it));
         self.warnings.extend(warning.filter(|warning| !self.warnings.contains(warning)));
-        Ok(stored)
+        let Some(mut stored) = stored else { return Ok(None) };
+        if let Some(owner) = self.project.other_than_itself(marker::owner(&stored.annotation_map())) {
+            self.other_owners.insert(entity.id(), owner.to_owned());
+        }
+        if self.finds_manual_changes {
+            let changes = ManualChanges::find(self.host, entity, self.inputs_digest(entity), &mut stored)?;
+            self.manual_changes.insert(entity.id(), changes);
+        }
+        Ok(Some(stored))
     }
 
     pub fn marker(&self, entity: &Entity) -> Marker {
-        // Anyone can read the annotations of a public package, so the digest is keyed to prevent guessing.
-        let inputs =
-            (!entity.parameters.is_empty()).then(|| marker::digest(self.host.client.key(), &entity.parameters));
-        Marker { name: self.project.declared_name.clone(), inputs, ..Marker::default() }
+        let is_recorded = self.finds_manual_changes && entity.parameters.len() <= MAX_RECORDED_INPUTS;
+        let written = is_recorded.then(|| fingerprints::of_declared(self, entity));
+        let inputs = self.inputs_digest(entity);
+        Marker { name: self.project.declared_name.clone(), inputs, written, ..Marker::default() }
+    }
+
+    /// Anyone can read the annotations of a public package, so the digest is keyed to prevent guessing.
+    fn inputs_digest(&self, entity: &Entity) -> Option<String> {
+        (!entity.parameters.is_empty()).then(|| marker::digest(self.host.client.key(), &entity.parameters))
     }
 
     /// Differences in the version and the owning project.
@@ -312,13 +351,25 @@ impl<'a> Planner<'a> {
     }
 
     /// `details` are the differences from the stored entity, or `None` if there is no such entity.
-    pub fn step(&self, entity: &Entity, details: Option<Vec<String>>, requests: Vec<Request>) -> Option<Step> {
+    pub fn step(&self, entity: &Entity, mut details: Option<Vec<String>>, requests: Vec<Request>) -> Option<Step> {
+        let mut losses = Vec::new();
+        if let Some((details, changes)) = details.as_mut().zip(self.manual_changes.get(&entity.id())) {
+            let (undone, adopted) = changes.divide(|| fingerprints::of_declared(self, entity), details);
+            if !undone.is_empty() {
+                let text = format!("a change since its last deployment would be undone ({})", undone.join(", "));
+                losses.push(dependents::manual_change(entity.kind(), &entity.name, text));
+            }
+            // Without a new marker, the next edit of these parts in the manifest would look like a conflict.
+            if details.is_empty() {
+                details.extend(adopted.iter().map(|part| format!("adopted {part}")));
+            }
+        }
         if details.as_ref().is_some_and(Vec::is_empty) && !self.force {
             return None;
         }
         let operation = if details.is_some() { Operation::Update } else { Operation::Create };
         let mut step = Step::new(operation, entity.kind(), &entity.name, requests);
-        step.change.details = details.unwrap_or_default();
+        (step.change.details, step.losses) = (details.unwrap_or_default(), losses);
         Some(step)
     }
 }

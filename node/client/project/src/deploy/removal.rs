@@ -8,7 +8,7 @@ use whisp_api_spec::swagger::protection::has_api_policies;
 use whisp_client::{Error, Route};
 
 use super::{
-    Operation, Plan, closing,
+    Operation, Plan, closing, dependents,
     step::{Request, Step},
 };
 use crate::{
@@ -81,14 +81,15 @@ pub(super) fn plan(host: &Host, project: &Project, selection: Selection<'_>) -> 
 impl Remover<'_> {
     /// Adds a step if the entity is selected, and returns whether it did.
     fn entity(&mut self, kind: EntityKind, name: &str, stored: &Stored) -> bool {
-        if !self.is_selected(kind, name, marker::owner(&stored.annotation_map())) {
+        let annotations = stored.annotation_map();
+        let owner = marker::owner(&annotations);
+        if !self.is_selected(kind, name, owner) {
             return false;
         }
         let feed = stored.feed(&self.host.namespace).filter(|_| kind == EntityKind::Trigger);
         let delete = Request::Delete(host::route(kind.collection(), &self.host.own(name)));
         let requests = feed.map(Request::StopFeed).into_iter().chain([delete]).collect();
-        let step = Step::new(Operation::Delete, kind, name, requests);
-        self.plan.steps.push(Step { is_app: kind == EntityKind::Action && is_app(stored), ..step });
+        self.add(kind, name, owner, requests).is_app = kind == EntityKind::Action && is_app(stored);
         true
     }
 
@@ -125,7 +126,7 @@ impl Remover<'_> {
             let has_routes = (self.project.entities.iter())
                 .any(|entity| matches!(&entity.spec, Spec::Route(route) if route.base_path == base_path));
             if !has_routes && self.is_selected(EntityKind::Api, &base_path, api_owner) {
-                self.add(EntityKind::Api, &base_path, vec![Request::Delete(delete)]);
+                self.add(EntityKind::Api, &base_path, api_owner, vec![Request::Delete(delete)]);
                 continue;
             }
             if self.declared.contains_key(&("apis", base_path.clone())) {
@@ -149,7 +150,7 @@ impl Remover<'_> {
                     continue;
                 }
                 let delete = delete.clone().query("relpath", operation.path).query("operation", operation.method);
-                self.add(EntityKind::Route, &operation.name, vec![Request::Delete(delete)]);
+                self.add(EntityKind::Route, &operation.name, owner, vec![Request::Delete(delete)]);
             }
             let takes_all_routes = self.plan.steps.len() - first_step == swagger::operations(&api.document).count();
             let is_own =
@@ -165,7 +166,13 @@ impl Remover<'_> {
     /// gateway would keep its keys and policies.
     fn whole_api(&mut self, base_path: &str, document: &Value, first_step: usize, delete: Route) {
         let Some((first, others)) = self.plan.steps[first_step..].split_first_mut() else {
-            return self.add(EntityKind::Api, base_path, vec![Request::Delete(delete)]);
+            self.add(
+                EntityKind::Api,
+                base_path,
+                document[SWAGGER_MARKER]["name"].as_str(),
+                vec![Request::Delete(delete)],
+            );
+            return;
         };
         first.requests = vec![Request::Delete(delete)];
         others.iter_mut().for_each(|step| step.requests.clear());
@@ -176,7 +183,11 @@ impl Remover<'_> {
         }
     }
 
-    fn add(&mut self, kind: EntityKind, name: &str, requests: Vec<Request>) {
-        self.plan.steps.push(Step::new(Operation::Delete, kind, name, requests));
+    fn add(&mut self, kind: EntityKind, name: &str, owner: Option<&str>, requests: Vec<Request>) -> &mut Step {
+        let mut step = Step::new(Operation::Delete, kind, name, requests);
+        step.losses.extend(self.project.other_than_itself(owner).map(|owner| dependents::takeover(kind, name, owner)));
+        let index = self.plan.steps.len();
+        self.plan.steps.push(step);
+        &mut self.plan.steps[index]
     }
 }

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use protocol::app::Form;
 use serde_json::json;
 use whisp_client::Error;
-use whisp_cron::DeclaredSchedules;
+use whisp_cron::{DeclaredSchedules, ScheduleSettings};
 
 use super::{
-    Operation, Plan,
+    Operation, Plan, dependents,
     plan::Planner,
     removal::{self, Selection},
     step::{Request, Step},
@@ -132,9 +132,12 @@ impl Planner<'_> {
             listed.iter().filter(|it| it.paused && app.schedules.iter().any(|own| own.name == it.schedule.name));
         self.warnings.extend(paused.map(|it| stays_paused(&format!("{name}:{}", it.schedule.name))));
         let stored: Vec<_> = listed.into_iter().map(|listed| listed.schedule).collect();
+        // `whisp app schedule set` takes a schedule away from the manifest.
+        let mut edited = Vec::new();
         for other in stored.iter().filter(|other| app.schedules.iter().all(|declared| declared.name != other.name)) {
             let (is_managed, other) = (other.settings.managed, &other.name);
-            if is_managed {
+            if is_managed || self.was_declared(name, other)? {
+                edited.extend((!is_managed).then_some(other));
                 add(format!("schedule {other} removed"), Request::Delete(schedule::route(host, name, other)));
             } else {
                 let remove = format!("whisp app schedule remove {name} {other}");
@@ -142,9 +145,30 @@ impl Planner<'_> {
             }
         }
         for declared in app.schedules.iter().filter(|declared| !stored.contains(declared)) {
+            let manual = stored.iter().find(|it| it.name == declared.name && !it.settings.managed);
+            let differs = |settings: &ScheduleSettings| {
+                ScheduleSettings { managed: true, ..settings.clone() } != declared.settings
+            };
+            edited.extend(manual.filter(|it| differs(&it.settings)).map(|it| &it.name));
             let route = schedule::route(host, name, &declared.name);
             add(format!("schedule {}", declared.name), Request::Put(route, json!(declared.settings)));
         }
+        if let Some(step) = &mut step {
+            let text =
+                |schedule| format!("a change of its schedule {schedule} since its last deployment would be undone");
+            step.losses
+                .extend(edited.into_iter().map(|it| dependents::manual_change(EntityKind::Action, name, text(it))));
+        }
         Ok(step)
+    }
+
+    /// Whether the manifest of the stored version of `app` had this `schedule`.
+    fn was_declared(&mut self, app: &str, schedule: &str) -> Result<bool, Error> {
+        if !self.finds_manual_changes {
+            return Ok(false);
+        }
+        let annotations = self.lookup("actions", &self.host.own(app))?.found().unwrap_or_default().annotation_map();
+        let declared = annotations.get(DeclaredSchedules::ANNOTATION).and_then(|it| it["schedules"].as_array());
+        Ok(declared.into_iter().flatten().any(|declared| declared["name"] == schedule))
     }
 }

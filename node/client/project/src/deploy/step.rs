@@ -10,6 +10,7 @@ use whisp_client::{
         check::{FunctionUpdate, Preparation},
     },
 };
+use whisp_public_api::bodies::dependents::Dependent;
 
 use super::{Change, Operation, report::ChangeLine};
 use crate::{
@@ -27,6 +28,8 @@ pub(super) struct Step {
     pub requests: Vec<Request>,
     /// What the user should know before the step runs.
     pub warnings: Vec<String>,
+    /// What the step would destroy, as far as the client can tell.
+    pub losses: Vec<Dependent>,
     /// Whether a package gives its functions other environment variables.
     pub changes_variables: bool,
     /// Set by the check of a function.
@@ -82,6 +85,7 @@ impl Step {
             is_app: false,
             requests,
             warnings: Vec::new(),
+            losses: Vec::new(),
             changes_variables: false,
             preparation: None,
             written: None,

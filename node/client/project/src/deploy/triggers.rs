@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use whisp_client::{Error, Lifecycle, Name, host_messages};
 
 use super::{
-    Operation, compare,
+    Operation, compare, dependents,
+    fingerprints::STATUS,
     plan::{Planner, body},
     step::{self, Request, Step},
 };
@@ -80,6 +81,10 @@ impl Planner<'_> {
         if old_digest.as_ref() == Some(&digest) && drift.is_none() && !self.force {
             return Ok(steps);
         }
+        let is_manifest_edited = old_digest.as_ref() != Some(&digest);
+        let undoes_change = drift == Some(FeedDrift::Changed)
+            && !self.has_declared_inputs(entity, feed, &action, &stored_action, is_manifest_edited);
+        let had_feed = previous.is_some();
         let start = Request::StartFeed(action.clone(), feed.inputs.clone());
         let mut warning = None;
         let (operation, detail, mut requests) = if !is_same_feed {
@@ -109,6 +114,16 @@ impl Planner<'_> {
         requests.push(if is_builtin { Request::RecordFeed(action, marked) } else { self.put(entity, marked) });
         let mut step = Step::new(operation, EntityKind::Feed, &entity.name, requests);
         step.change.details.push(detail);
+        let starts_anew = step.requests.iter().any(|request| matches!(request, Request::StartFeed(..)));
+        if undoes_change {
+            let text = "a change of its feed's inputs since its last deployment would be undone".to_owned();
+            step.losses.push(dependents::manual_change(EntityKind::Feed, &entity.name, text));
+        }
+        if had_feed && starts_anew && self.is_paused(&entity.name)? {
+            let text = "its schedule is paused, but would start anew and run".to_owned();
+            let loss = dependents::manual_change(EntityKind::Feed, &entity.name, text);
+            step.losses.push(loss.with_remedy("resume it first with `whisp schedule resume`"));
+        }
         step.warnings.extend(warning.map(|warning| format!("feed {}: {warning}", entity.name)));
         steps.push(step);
         Ok(steps)
@@ -122,23 +137,49 @@ impl Planner<'_> {
 
     /// `deployed_ms` is the marker's date, which releases before 0.4.0 did not write.
     fn drift(&mut self, trigger: &str, deployed_ms: Option<u64>) -> Result<Option<FeedDrift>, Error> {
-        // Unlike READ, the listing leaves no activation record.
-        if self.feeds.is_none() {
-            self.feeds = Some(self.host.list("feeds")?);
-        }
-        let Some(Stored { status, .. }) = self.feeds.as_ref().and_then(|feeds| feeds.get(trigger)) else {
-            return Ok(Some(FeedDrift::Missing));
-        };
+        let Some(status) = self.feed_status(trigger)? else { return Ok(Some(FeedDrift::Missing)) };
         if status["state"] == "suspended" {
             let reason = status["reason"]["message"].as_str().unwrap_or_default();
             self.warnings.push(format!("feed {trigger} is suspended: {reason}"));
         }
-        if crate::feed::is_paused(status) {
+        let is_paused = crate::feed::is_paused(&status);
+        if is_paused {
             self.warnings.push(super::schedules::stays_paused(trigger));
         }
         // A feed that has reached its end has a new date too, and must not start again.
-        let is_changed = status["state"] != "disabled" && deployed_ms.is_some_and(|ms| status["dateChanged"] != ms);
+        let has_ended = status["state"] == "disabled" && !is_paused;
+        let is_changed = !has_ended && deployed_ms.is_some_and(|ms| status["dateChanged"] != ms);
         Ok(is_changed.then_some(FeedDrift::Changed))
+    }
+
+    /// That of the trigger's built-in feed. Unlike READ, the listing leaves no activation record.
+    fn feed_status(&mut self, trigger: &str) -> Result<Option<Value>, Error> {
+        if self.feeds.is_none() {
+            self.feeds = Some(self.host.list("feeds")?);
+        }
+        Ok(self.feeds.as_ref().and_then(|feeds| feeds.get(trigger)).map(|feed| feed.status.clone()))
+    }
+
+    fn is_paused(&mut self, trigger: &str) -> Result<bool, Error> {
+        // Other hosts have no pauses, and may lack the listing.
+        Ok(self.host.shows_own_parameters && self.feed_status(trigger)?.is_some_and(|it| crate::feed::is_paused(&it)))
+    }
+
+    /// Whether a feed that somebody has updated agrees with the manifest. The host hides credentials and adds defaults, so
+    /// those are assumed to agree if the manifest has been edited too.
+    fn has_declared_inputs(
+        &self,
+        entity: &Entity,
+        feed: &Feed,
+        action: &Name,
+        stored: &Stored,
+        is_edited: bool,
+    ) -> bool {
+        if !is_edited {
+            return self.is_running(entity, feed, action, stored);
+        }
+        let Ok(Some(running)) = RunningFeed::read(self.host, action, stored, &entity.name) else { return false };
+        feed.inputs.iter().all(|(key, value)| running.inputs.get(key).is_none_or(|now| compare::is_same(value, now)))
     }
 
     /// What a built-in feed says that its new inputs would do: the member `replace` of READ.
@@ -179,19 +220,25 @@ impl Planner<'_> {
         entity: &Entity,
         trigger: &Reference,
         action: &Reference,
-        active: bool,
+        active: Option<bool>,
     ) -> Result<Option<Step>, Error> {
         let (trigger, action) = (self.resolve(trigger), self.resolve(action));
         let is_ordered = entity.annotations.get(ORDERED).is_some_and(|value| value.as_bool() != Some(false));
         if is_ordered && !self.host.client.supports_ordering()? {
             self.problems.push(entity.at.problem("an ordered rule needs Whisp 0.4 or later at feature level 4"));
         }
-        let status = if active { "active" } else { "inactive" };
         let mut body = body(entity, &entity.annotations, &self.marker(entity));
         (body["trigger"], body["action"]) = (trigger.to_string().into(), action.to_string().into());
         // A rule outlives its trigger, but must be written again to be attached to a new one.
         let has_trigger = self.lookup("triggers", &trigger)?.found().is_some();
-        let details = self.stored(entity)?.map(|stored| {
+        let stored = self.stored(entity)?;
+        let stays_disabled = match &stored {
+            Some(stored) => self.stays_disabled(entity, stored, active)?,
+            None => false,
+        };
+        let active = active.unwrap_or(!stays_disabled);
+        let status = if active { "active" } else { "inactive" };
+        let details = stored.map(|stored| {
             let differences = [
                 ("trigger", !has_trigger || host::rule_target(&stored.trigger).as_ref() != Some(&trigger)),
                 ("action", host::rule_target(&stored.action).as_ref() != Some(&action)),
@@ -206,5 +253,25 @@ impl Planner<'_> {
                 .push(Request::Post(host::route("rules", &self.host.own(&entity.name)), json!({ "status": status })));
         }
         Ok(self.step(entity, details, requests))
+    }
+
+    /// Whether somebody has disabled a rule whose status the manifest leaves open. That is a pause, which deployments keep.
+    fn stays_disabled(&mut self, rule: &Entity, stored: &Stored, declared: Option<bool>) -> Result<bool, Error> {
+        let is_edited = self.manual_changes.get(&rule.id()).is_some_and(|changes| changes.is_edited(STATUS));
+        let Some(trigger) = host::rule_target(&stored.trigger).filter(|_| is_edited && stored.status != "active")
+        else {
+            return Ok(false);
+        };
+        // A rule whose trigger was deleted is inactive too.
+        let link = format!("{}/{}", self.host.namespace, rule.name);
+        let is_attached = self.lookup("triggers", &trigger)?.found().is_some_and(|it| it.rules.get(link).is_some());
+        let stays = is_attached && declared.is_none();
+        if let Some(changes) = self.manual_changes.get_mut(&rule.id()).filter(|_| stays || !is_attached) {
+            changes.ignore(STATUS);
+        }
+        let name = &rule.name;
+        self.warnings
+            .extend(stays.then(|| format!("the rule {name} stays disabled; `whisp rule enable {name}` ends that")));
+        Ok(stays)
     }
 }

@@ -46,7 +46,12 @@ impl Planner<'_> {
             || Marker::read(current.get(MARKER)).annotations.iter().any(|key| key == SECRETS);
         let annotations = if is_managed { &entity.annotations } else { &current };
         let is_secret = |name: &str| secrets_in(annotations).any(|secret| secret == name);
-        let is_set = |name: &str| declares(entity, name) || is_secret(name) || is_inherited(name) || is_kept(name);
+        let owners = [entity.id(), ("packages", split_package(&entity.name).0.to_owned())];
+        let is_manual =
+            |name: &str| owners.iter().filter_map(|id| self.manual_changes.get(id)).any(|it| it.keeps_input(name));
+        let is_set = |name: &str| {
+            declares(entity, name) || is_secret(name) || is_inherited(name) || is_kept(name) || is_manual(name)
+        };
         if let Err(cause) = files.check(&is_set) {
             self.problems.push(entity.at.problem(with_keys(&cause)));
         }

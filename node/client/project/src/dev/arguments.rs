@@ -39,6 +39,9 @@ pub struct Arguments {
     /// Store functions without first checking that they load
     #[arg(long)]
     no_check: bool,
+    /// With --remote, go ahead even if work, data or manual changes would be lost
+    #[arg(long)]
+    force: bool,
     /// Poll the files for changes, for network file systems and shared folders
     #[arg(long)]
     poll: bool,
@@ -78,6 +81,11 @@ impl Arguments {
         Safety::of_command(self.no_check || self.inspect.is_some())
     }
 
+    /// A local node is temporary, so it only gets warnings.
+    pub(super) fn accepts_losses(&self) -> bool {
+        self.force || self.remote.is_none()
+    }
+
     pub(super) fn watch(&self) -> Watch {
         Watch::new(if self.poll { Method::Polling } else { Method::Events })
     }
@@ -108,6 +116,7 @@ impl Arguments {
             ("--cert", connection.client_cert.is_some()),
             ("--key", connection.client_key.is_some()),
             ("--debug", connection.debug),
+            ("--force", self.force),
         ])
     }
 }

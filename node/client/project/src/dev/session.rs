@@ -90,8 +90,10 @@ impl<T: Target> Session<T> {
     pub fn new(mut host: Host, target: T, arguments: &Arguments) -> Self {
         let detail = if arguments.connection.verbose { BuildOutput::All } else { BuildOutput::Summary };
         host.client = host.client.with_build_output(detail);
+        let mut deployer = Deployer::with_safety(host.client.clone(), arguments.safety());
+        deployer.accepts_losses = arguments.accepts_losses();
         Self {
-            deployer: Deployer::with_safety(host.client.clone(), arguments.safety()),
+            deployer,
             host,
             target,
             watch: arguments.watch(),

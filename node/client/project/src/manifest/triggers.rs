@@ -91,7 +91,7 @@ impl Reader<'_> {
                 self.error(&trigger.at, "a trigger is not in a package; write only its name");
             }
             (Some(trigger), Some(action)) => {
-                let rule = Spec::Rule { trigger, action, active: status.unwrap_or(true) };
+                let rule = Spec::Rule { trigger, action, active: status };
                 self.add(Entity { annotations, annotation_lines, ..Entity::new(name, &entry.at, rule) });
             }
             _ => {}

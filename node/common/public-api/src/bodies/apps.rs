@@ -301,6 +301,8 @@ pub struct CheckedApp {
 pub enum TrialOutcome {
     Passed,
     Failed,
+    /// The platform could not try the app now, but may later.
+    Busy,
     /// The platform could not try the app.
     #[default]
     #[serde(other)]

@@ -26,6 +26,8 @@ pub struct BuildSupport {
     pub streams: bool,
     /// Whether an app's version carries its schedules.
     pub versioned_schedules: bool,
+    /// Whether all nodes hide the fingerprints in a project's annotation from viewers and other namespaces.
+    pub hides_fingerprints: bool,
     pub forks: bool,
     /// Whether it reads the annotation of a plan, and `noCache`.
     pub plans: bool,

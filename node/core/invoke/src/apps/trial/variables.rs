@@ -56,7 +56,8 @@ impl Trials {
         let Err(Failure { kind, cause, output }) = tried.unwrap_or_else(overdue) else {
             return CheckedApp { name, outcome: TrialOutcome::Passed, cause: None, output: Vec::new() };
         };
-        let outcome = outcome_of(kind);
+        let is_temporary = kind == FailureKind::Unavailable && self.context().hosts(&app).obstacle().is_none();
+        let outcome = if is_temporary { TrialOutcome::Busy } else { outcome_of(kind) };
         // An app that is broken already must not block the deployment of its package.
         if outcome == TrialOutcome::Failed && variables.inherited_by(&app).is_some() {
             let stored = timeout_at(deadline, self.try_app(&app, &ProposedVariables::default())).await;

@@ -1,0 +1,107 @@
+//! Asks the host what a plan's changes would cost, and adds the losses that planning has found.
+
+use std::collections::BTreeMap;
+
+use whisp_client::{Error, confirm, dependents::Findings, output, platform};
+use whisp_public_api::bodies::dependents::{Change, Dependent, DependentsQuery, Effect, Kind, Reason};
+
+use super::{
+    Operation,
+    step::{Request, Step},
+};
+use crate::{EntityKind, Project, host::Host};
+
+pub(super) fn find(host: &Host, project: &Project, steps: &[Step]) -> Result<Findings, Error> {
+    if platform::is_wsk() {
+        return Ok(Findings::default());
+    }
+    let query = DependentsQuery { project: project.declared_name.clone(), changes: changes(steps) };
+    let mut findings = Findings::ask(&host.client, &host.namespace, &query)?;
+    steps.iter().flat_map(|step| &step.losses).for_each(|loss| findings.add(loss.clone()));
+    Ok(findings)
+}
+
+/// Asks on a terminal, because nothing brings an app back.
+pub(crate) fn confirm_deletion(apps: &[&str]) -> Result<(), Error> {
+    let (noun, pronoun) = if apps.len() == 1 { ("app", "its") } else { ("apps", "their") };
+    let question = format!("Delete the {noun} {}, with {pronoun} versions, variables and schedules?", apps.join(", "));
+    confirm::on_terminal(&output::clean(&question))
+}
+
+/// The loss of an entity that the project `owner` has deployed. Every host shows the owner, but only a recent one reports
+/// it, and only to a project with a name.
+pub(crate) fn takeover(entity: EntityKind, name: &str, owner: &str) -> Dependent {
+    Dependent::loss(kind(entity), name, Reason::OtherProject, format!("it belongs to the project {owner}"))
+        .with_remedy("use another name")
+}
+
+/// The loss of what somebody has done to an entity since its last deployment. `text` is a clause.
+pub(super) fn manual_change(entity: EntityKind, name: &str, text: String) -> Dependent {
+    Dependent::loss(kind(entity), name, Reason::Unknown, text)
+        .with_remedy("to keep that, make the same change in the project")
+}
+
+fn kind(entity: EntityKind) -> Kind {
+    match entity {
+        EntityKind::Package | EntityKind::Binding => Kind::Package,
+        EntityKind::Action | EntityKind::Sequence => Kind::Action,
+        EntityKind::Trigger | EntityKind::Feed => Kind::Trigger,
+        EntityKind::Rule => Kind::Rule,
+        EntityKind::Route | EntityKind::Api => Kind::Api,
+    }
+}
+
+/// A trigger and its feed are two steps, but one change.
+fn changes(steps: &[Step]) -> Vec<Change> {
+    let mut effects = BTreeMap::new();
+    for step in steps {
+        let Some(effect) = effect(step) else { continue };
+        let known = effects.entry((kind(step.change.entity), &step.change.name)).or_insert(effect);
+        if effect == Effect::Recreate {
+            *known = effect;
+        }
+    }
+    effects.into_iter().map(|((kind, name), effect)| Change::new(kind, name, effect)).collect()
+}
+
+/// `None` if the host has nothing to say about `step`.
+fn effect(step: &Step) -> Option<Effect> {
+    let ends_feed = |request: &Request| matches!(request, Request::StopFeed(_) | Request::StartFeed(..));
+    match step.change.operation {
+        _ if kind(step.change.entity) == Kind::Api => None,
+        Operation::Create => None,
+        Operation::Update if step.requests.iter().any(ends_feed) => Some(Effect::Recreate),
+        Operation::Update => Some(Effect::Replace),
+        Operation::Delete => Some(Effect::Delete),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Map;
+
+    use super::*;
+    use crate::host;
+
+    #[test]
+    fn only_a_feed_that_starts_anew_is_recreated() {
+        let feed = || host::name("whisk.system", "state/changes");
+        let steps = [
+            Step::new(Operation::Update, EntityKind::Trigger, "restarted", Vec::new()),
+            Step::new(Operation::Update, EntityKind::Feed, "restarted", vec![Request::StartFeed(feed(), Map::new())]),
+            Step::new(Operation::Update, EntityKind::Trigger, "switched", vec![Request::StopFeed(feed())]),
+            Step::new(Operation::Create, EntityKind::Feed, "switched", vec![Request::StartFeed(feed(), Map::new())]),
+            Step::new(Operation::Update, EntityKind::Feed, "updated", vec![Request::UpdateFeed(feed(), Map::new())]),
+            Step::new(Operation::Create, EntityKind::Feed, "missing", vec![Request::StartFeed(feed(), Map::new())]),
+            Step::new(Operation::Delete, EntityKind::Sequence, "p/steps", Vec::new()),
+            Step::new(Operation::Delete, EntityKind::Route, "GET /a/b", Vec::new()),
+        ];
+        let expected = [
+            Change::new(Kind::Action, "p/steps", Effect::Delete),
+            Change::new(Kind::Trigger, "restarted", Effect::Recreate),
+            Change::new(Kind::Trigger, "switched", Effect::Recreate),
+            Change::new(Kind::Trigger, "updated", Effect::Replace),
+        ];
+        assert_eq!(changes(&steps), expected);
+    }
+}
