@@ -53,7 +53,9 @@ fn a_policy_closes_every_alias_of_its_target_while_it_lasts() {
     anyone(&node).get("//api/other/shop/items").expect(200);
 
     println!("the owner's other routes stay, and another namespace's route is a visitor");
-    import(&owner, &keyed("_/p/a")).expect(200);
+    let mut unlimited = keyed("_/p/a");
+    unlimited["x-ibm-rate-limit"] = json!([]);
+    import(&owner, &unlimited).expect(200);
     add(&owner, "/public", "GET /items", "p/a", "json").expect(200);
     assert_eq!(statuses(&node), [403; 4]);
     let refusal = anyone(&node).get("//api/v1/web/tester/p/a").expect(403)["error"].to_string();

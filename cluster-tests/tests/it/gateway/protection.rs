@@ -128,6 +128,20 @@ fn each_kind_of_protection_keeps_an_api() {
 }
 
 #[test]
+fn an_outdated_document_does_not_end_a_rate_limit() {
+    let node = start("");
+    let owner = node.api();
+    add_items(&owner);
+    let outdated = export(&owner, "basepath=/shop").remove(0);
+    set_policies(&owner, &json!({ "x-ibm-rate-limit": [{ "rate": 1, "unit": "day" }] }));
+    let refusal = import(&owner, &outdated);
+    assert!(refusal.status >= 400 && refusal.text.contains("the new document lacks it"), "{}", refusal.text);
+    assert_eq!([call(&node, ""), call(&node, "")], [200, 429]);
+    set_policies(&owner, &json!({ "x-ibm-rate-limit": [] }));
+    assert_eq!(call(&node, ""), 200);
+}
+
+#[test]
 fn an_operation_that_is_created_again_has_its_own_policies() {
     let node = start("");
     let (owner, user) = (node.api(), ClientCommand::new(&node));

@@ -26,7 +26,7 @@ pub fn preview(
     let swagger = match creation.map_err(|text| text.trim_start_matches(Creation::FAILURE).to_owned())?.0 {
         Form::Swagger { mut swagger, origin } => {
             import::prepare(&mut swagger, &namespace, &origin)?;
-            stored.map(|stored| protection::check_dropped_security(&stored, &swagger)).transpose()?;
+            stored.map(|stored| protection::check_dropped_policies(&stored, &swagger)).transpose()?;
             swagger
         }
         Form::Endpoint { api, title, endpoint } => {

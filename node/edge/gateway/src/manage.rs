@@ -122,7 +122,7 @@ impl Gateway {
         self.policies().verify(&definition.policy).await.map_err(|error| error.to_string())?;
         self.change(caller, move |gateway, apis| {
             if let Some(before) = apis.swagger(gateway, &definition.base_path) {
-                protection::check_dropped_security(&before, &swagger)?;
+                protection::check_dropped_policies(&before, &swagger)?;
             }
             let replaced = apis.definition(gateway, &definition.base_path);
             let warnings = replaced.map(|replaced| protection::replacement_warnings(&replaced, &definition));

@@ -153,7 +153,7 @@ impl Snapshot {
             Self::Rule(None) => entities::remove(host, first),
             Self::Api(Some(mut document)) => {
                 if let Some(current) = host.apis()?.get(name) {
-                    protection::state_security(&current.document, &mut document);
+                    protection::state_policies(&current.document, &mut document);
                 }
                 let apidoc = json!({ "namespace": host.namespace, "swagger": document.to_string() });
                 host.client

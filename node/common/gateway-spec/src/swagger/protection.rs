@@ -5,6 +5,7 @@
 
 mod deleted;
 mod dropped;
+mod dropped_limits;
 mod replacement;
 mod rerouting;
 
@@ -14,12 +15,7 @@ use protocol::EntityName;
 use serde_json::{Map, Value};
 
 use self::deleted::DELETED;
-pub use self::{
-    deleted::keep_deleted,
-    dropped::{check_dropped_security, state_security},
-    replacement::replacement_warnings,
-    rerouting::check_rerouted,
-};
+pub use self::{deleted::keep_deleted, replacement::replacement_warnings, rerouting::check_rerouted};
 use super::{
     edit::{self, Endpoint},
     is_extension, is_operation, operation_method,
@@ -32,6 +28,21 @@ const MAX_NAMED: usize = 5;
 /// Whether the document defines credentials, limits the rate of the API as a whole, or keeps a deleted operation's policies.
 pub fn has_api_policies(swagger: &Value) -> bool {
     ["securityDefinitions", DELETED].iter().any(|name| members(&swagger[name]).next().is_some()) || has_limits(swagger)
+}
+
+/// Refuses the document `after` if it only omits a policy of `before`, as an outdated file does.
+///
+/// # Errors
+/// The text for the document's author.
+pub fn check_dropped_policies(before: &Value, after: &Value) -> Result<(), String> {
+    dropped::check_dropped_security(before, after)?;
+    dropped_limits::check(before, after)
+}
+
+/// Lets `after` pass [`check_dropped_policies`] with its meaning unchanged, as the undoing of a deployment needs.
+pub fn state_policies(before: &Value, after: &mut Value) {
+    dropped::state_security(before, after);
+    dropped_limits::state(before, after);
 }
 
 /// Adds `endpoint` with the policies that it had when it was deleted. Returns the notice about those.
@@ -264,7 +275,7 @@ mod tests {
         }
 
         let imported = with_login(json!({ "/a/{id+}": { "get": {} } }));
-        assert!(check_dropped_security(&deleted, &imported).unwrap_err().contains("GET /a/{id+}"));
+        assert!(check_dropped_policies(&deleted, &imported).unwrap_err().contains("GET /a/{id+}"));
     }
 
     #[test]

@@ -95,20 +95,20 @@ fn put_entries(swagger: &mut Value, entries: Map<String, Value>) {
 
 /// The requests that an operation's name stands for.
 #[derive(PartialEq)]
-struct Route<'a> {
+pub(super) struct Route<'a> {
     method: &'a str,
     /// `None` is a parameter of any name.
     segments: Vec<Option<String>>,
 }
 
 impl<'a> Route<'a> {
-    fn of(name: &'a str) -> Option<Self> {
+    pub fn of(name: &'a str) -> Option<Self> {
         let (method, path) = name.split_once(' ')?;
         let literal = |segment| if let Segment::Literal(text) = segment { Some(text) } else { None };
         Some(Self { method, segments: paths::template(path).ok()?.into_iter().map(literal).collect() })
     }
 
-    fn overlaps(&self, other: &Self) -> bool {
+    pub fn overlaps(&self, other: &Self) -> bool {
         self.segments == other.segments && [self.method, other.method].contains(&ANY)
     }
 }

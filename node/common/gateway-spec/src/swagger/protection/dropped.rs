@@ -9,7 +9,7 @@ use super::{DELETED, list, members, operation_name, operations};
 ///
 /// # Errors
 /// The text for the document's author.
-pub fn check_dropped_security(before: &Value, after: &Value) -> Result<(), String> {
+pub(super) fn check_dropped_security(before: &Value, after: &Value) -> Result<(), String> {
     let Some(names) = list(&weakened(before, after)) else { return Ok(()) };
     Err(if is_silent(after) {
         format!(
@@ -25,8 +25,8 @@ pub fn check_dropped_security(before: &Value, after: &Value) -> Result<(), Strin
     })
 }
 
-/// Lets `after` pass [`check_dropped_security`] with its meaning unchanged, as the undoing of a deployment needs.
-pub fn state_security(before: &Value, after: &mut Value) {
+/// Lets `after` pass [`check_dropped_security`] with its meaning unchanged.
+pub(super) fn state_security(before: &Value, after: &mut Value) {
     let (names, inherited) = (weakened(before, after), inherited(after));
     if !names.is_empty() && is_silent(after) {
         after["security"] = json!([]);
