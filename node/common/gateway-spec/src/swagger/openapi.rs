@@ -4,10 +4,12 @@
 //! - `security`: security schemes.
 //! - `messages`: parameters, request bodies and responses.
 //! - `schemas`: JSON schemas.
+//! - `kept`: extensions for what Swagger 2.0 cannot describe.
 //! - `references`: `$ref`, and the limit on what it copies.
 //!
 //! An unknown member of the document, a path or an operation is refused, because it may be a misspelled `security`.
 
+mod kept;
 mod messages;
 mod references;
 mod schemas;
@@ -50,6 +52,8 @@ const COMPONENTS: &[&str] = &[
     "pathItems",
 ];
 const PATH: [&str; 4] = ["summary", "description", "servers", "parameters"];
+/// The members of a path that apply to its operations unless those have their own.
+const SHARED_TEXTS: [&str; 2] = ["summary", "description"];
 const VERBS: [&str; 11] =
     ["get", "put", "post", "delete", "options", "head", "patch", "trace", ANY_KEY, ANY_ALIASES[0], ANY_ALIASES[1]];
 /// The members of an operation that both formats have, and the others.
@@ -95,7 +99,15 @@ pub(super) fn convert(document: &Value) -> Result<Value, String> {
     };
     converter.name_components()?;
 
-    let mut swagger = Value::Object(copy(root, &["tags", "externalDocs", "security"]));
+    let mut top = copy(root, &["tags", "externalDocs", "security"]);
+    for name in ["webhooks", "jsonSchemaDialect"] {
+        converter.keep(&mut top, name, &document[name])?;
+    }
+    if !servers::is_one_plain_url(&document["servers"]) {
+        converter.keep_servers(&mut top, &document["servers"])?;
+    }
+    converter.keep_components(&mut top)?;
+    let mut swagger = Value::Object(top);
     swagger["swagger"] = json!("2.0");
     swagger["info"] = info(&document["info"])?;
     server.write(&mut swagger);
@@ -139,16 +151,23 @@ impl Converter<'_> {
         let item = self.resolve(item)?;
         let mut converted = copy(known_members(&item, "A path", &[&VERBS[..], &PATH].concat())?, &[]);
         servers::check_same(&item["servers"], &self.base_path)?;
-        let parameters = self.parameters(&item["parameters"])?;
+        self.keep_servers(&mut converted, &item["servers"])?;
+        let parameters = self.parameters(&item["parameters"], &mut converted)?;
         if !parameters.is_empty() {
             converted.insert("parameters".to_owned(), parameters.into());
         }
         for verb in VERBS.into_iter().filter(|verb| item.get(verb).is_some()) {
             let mut operation = self.operation(&item[verb]).map_err(|cause| format!("{verb}: {cause}"))?;
-            for shared in ["summary", "description"].into_iter().filter(|name| item[name].is_string()) {
+            for shared in SHARED_TEXTS.into_iter().filter(|name| item[name].is_string()) {
                 operation.entry(shared).or_insert_with(|| item[shared].clone());
             }
             converted.insert(verb.to_owned(), operation.into());
+        }
+        for shared in SHARED_TEXTS {
+            if !VERBS.iter().filter_map(|verb| converted.get(*verb)).any(|operation| operation[shared] == item[shared])
+            {
+                self.keep(&mut converted, shared, &item[shared])?;
+            }
         }
         Ok(converted.into())
     }
@@ -156,8 +175,10 @@ impl Converter<'_> {
     fn operation(&mut self, operation: &Value) -> Result<Object, String> {
         let mut converted = copy(known_members(operation, "An operation", &OPERATION.concat())?, OPERATION[0]);
         servers::check_same(&operation["servers"], &self.base_path)?;
-        let mut parameters = self.parameters(&operation["parameters"])?;
-        let consumes = self.request_body(&operation["requestBody"], &mut parameters)?;
+        self.keep_servers(&mut converted, &operation["servers"])?;
+        self.keep(&mut converted, "callbacks", &operation["callbacks"])?;
+        let mut parameters = self.parameters(&operation["parameters"], &mut converted)?;
+        let consumes = self.request_body(&operation["requestBody"], &mut parameters, &mut converted)?;
         let (responses, produces) = self.responses(&operation["responses"])?;
         converted.insert("responses".to_owned(), responses.into());
         let lists = [("parameters", parameters), ("consumes", consumes), ("produces", produces)];

@@ -95,7 +95,12 @@ impl Converter<'_> {
             let value = match (name.as_str(), value) {
                 ("$ref", reference) => self.schema_reference(reference)?,
                 ("additionalProperties", Value::Bool(_)) => value.clone(),
-                ("discriminator", Value::Object(_)) => value["propertyName"].clone(),
+                ("discriminator", Value::Object(members)) => {
+                    if members.len() > 1 {
+                        self.keep(&mut converted, name, value)?;
+                    }
+                    value["propertyName"].clone()
+                }
                 (name, _) if NESTING.contains(&name) => self.schema(value)?,
                 (name, Value::Object(schemas)) if MAPS.contains(&name) => {
                     let schemas = schemas.iter().map(|(name, schema)| Ok((name.clone(), self.schema(schema)?)));
@@ -111,7 +116,7 @@ impl Converter<'_> {
         Ok(downgraded(converted).into_iter().map(renamed).collect())
     }
 
-    fn schema_reference(&mut self, reference: &Value) -> Result<Value, String> {
+    pub(super) fn schema_reference(&mut self, reference: &Value) -> Result<Value, String> {
         let (pointer, target) = self.target(reference)?;
         if !self.schema_names.contains_key(&pointer) {
             self.charge(target)?;
@@ -130,7 +135,7 @@ impl Converter<'_> {
 }
 
 /// `name` as a part of a JSON pointer.
-fn escaped(name: &str) -> String {
+pub(super) fn escaped(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }
 
@@ -146,11 +151,14 @@ pub(super) fn downgraded(mut schema: Object) -> Object {
         };
     }
     if let Some(value) = schema.remove("const") {
-        schema.insert("enum".to_owned(), json!([value]));
+        let replaced = schema.insert("enum".to_owned(), json!([value]));
+        schema.extend(replaced.map(|values| ("x-enum".to_owned(), values)));
     }
     for (exclusive, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
         if let Some(number) = schema.get(exclusive).filter(|value| value.is_number()).cloned() {
-            schema.extend([(bound.to_owned(), number), (exclusive.to_owned(), true.into())]);
+            let replaced = schema.insert(bound.to_owned(), number);
+            schema.extend(replaced.map(|inclusive| (format!("x-{bound}"), inclusive)));
+            schema.insert(exclusive.to_owned(), true.into());
         }
     }
     schema

@@ -57,6 +57,23 @@ pub(super) fn check_same(servers: &Value, base_path: &str) -> Result<(), String>
     }
 }
 
+/// Whether `host`, `schemes` and `basePath` say all that the list does.
+pub(super) fn is_one_plain_url(servers: &Value) -> bool {
+    matches!(servers.as_array().map(Vec::as_slice), Some([Value::Object(only)]) if only.len() == 1)
+}
+
+/// A list that [`parse`] has accepted, without the user names and passwords in its URLs.
+pub(super) fn without_credentials(servers: &Value) -> Value {
+    let mut servers = servers.clone();
+    for url in servers.as_array_mut().into_iter().flatten().filter_map(|server| server.get_mut("url")) {
+        let Some((scheme, rest)) = url.as_str().and_then(|url| url.split_once("//")) else { continue };
+        if let Some(at) = rest.split('/').next().and_then(|authority| authority.rfind('@')) {
+            *url = json!(format!("{scheme}//{}", &rest[at + 1..]));
+        }
+    }
+    servers
+}
+
 /// Errors do not quote the URL, which may hold credentials.
 fn server(server: &Value) -> Result<Server, String> {
     let url = expand(text(&server["url"], "The url of a server")?, &server["variables"])?;

@@ -58,6 +58,67 @@ fn library() -> Value {
     })
 }
 
+fn without_kept(value: Value) -> Value {
+    match value {
+        Value::Array(elements) => elements.into_iter().map(without_kept).collect(),
+        Value::Object(members) => {
+            let converted = members.into_iter().filter(|(name, _)| !name.starts_with("x-openapi-"));
+            converted.map(|(name, member)| (name, without_kept(member))).collect()
+        }
+        other => other,
+    }
+}
+
+#[test]
+fn what_swagger_2_cannot_describe_is_kept() {
+    let mut count = 0;
+    let mut mark = || {
+        count += 1;
+        format!("mark-{count}.")
+    };
+    let json_with = |member: &str, value: Value| json!({ "application/json": { "schema": {}, member: value } });
+    let form = json!({ "schema": { "properties": { "a": { "title": mark() } } }, "encoding": { "a": { "contentType": mark() } } });
+    let get = json!({
+        "summary": "Own",
+        "servers": [{ "url": "https://u:hunter2@h", "description": mark() }],
+        "callbacks": { "done": reference("callbacks/done") },
+        "parameters": [
+            { "name": mark(), "in": "cookie", "schema": reference("schemas/Cat") },
+            { "name": "a", "in": "query", "style": mark(), "example": mark(), "schema": { "type": "object", "title": mark() } },
+            { "name": "b", "in": "header", "content": json_with("example", json!(mark())) },
+        ],
+        "requestBody": { "content": { "application/json": { "schema": {} }, "text/xml": { "schema": { "title": mark() } } } },
+        "responses": { "200": {
+            "links": { "next": { "operationId": mark() } },
+            "headers": { "Age": { "example": mark() } },
+            "content": json_with("examples", json!({ "one": reference("examples/one") })),
+        } },
+    });
+    let post = json!({ "summary": "Own", "requestBody": { "description": mark(), "content": { "multipart/form-data": form } } });
+    let flows = json!({ "implicit": { "refreshUrl": mark() }, "password": { "tokenUrl": mark() } });
+    let swagger = import(&document(json!({
+        "jsonSchemaDialect": mark(),
+        "servers": [{ "url": "/" }, { "url": format!("https://u:hunter2@{}", mark()) }],
+        "webhooks": { "sold": { "post": { "summary": mark() } } },
+        "security": [{ "s": [] }],
+        "paths": { "/a": { "summary": mark(), "parameters": [{ "name": mark(), "in": "cookie" }], "get": get, "post": post } },
+        "components": {
+            "x-own": mark(),
+            "callbacks": { "done": { "{$url}": { "post": { "summary": mark() } } } },
+            "examples": { "one": { "value": mark() } },
+            "responses": { "unused": { "description": mark() } },
+            "securitySchemes": { "s": { "type": "oauth2", "flows": flows, "x-issuer": "https://h", "x-audience": "a" } },
+            "schemas": { "Cat": { "discriminator": { "propertyName": "kind", "mapping": { mark(): "#/components/schemas/Cat" } } } },
+        },
+    })))
+    .unwrap();
+    let text = swagger.to_string();
+    let lost: Vec<_> = (1..=count).filter(|number| !text.contains(&format!("mark-{number}."))).collect();
+    assert!(lost.is_empty() && !text.contains("hunter2"), "{lost:?} in {swagger:#}");
+    let pointers: Vec<&str> = text.split("\"#").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    assert!(pointers.len() == 4 && pointers.iter().all(|it| swagger.pointer(it).is_some()), "{pointers:?}");
+}
+
 #[test]
 fn a_document_becomes_swagger_2() {
     let (book, id) =
@@ -102,8 +163,8 @@ fn a_document_becomes_swagger_2() {
         },
     });
     let mut swagger = convert(&library()).unwrap();
-    assert_eq!(swagger, expected);
-    assert_eq!(import::normalize(swagger.clone()), Ok(expected));
+    assert_eq!(without_kept(swagger.clone()), expected);
+    assert_eq!(import::normalize(swagger.clone()).as_ref(), Ok(&swagger));
     let definition = import::prepare(&mut swagger, &EntityName::new("me").unwrap(), "").unwrap();
     assert!(definition.cors == Cors::AnyOrigin { credentials: true } && definition.policy.is_key_parameter("k"));
 }
