@@ -132,7 +132,7 @@ fn a_build_that_writes_a_server_is_a_site_only_on_request() {
 }
 
 #[test]
-fn a_variable_that_a_secret_replaces_gets_a_warning() {
+fn a_variable_that_a_secret_would_replace_is_refused() {
     let (node, user) = start();
     node.api().put("/secrets/A", &json!({ "value": "secret" })).expect(200);
     user.write("shop/server.js", server("one") + "function main() {}");
@@ -143,7 +143,16 @@ fn a_variable_that_a_secret_replaces_gets_a_warning() {
     };
     for command in [["app", "deploy", "shop", "shop"], ["action", "update", "plain", "shop/server.js"]] {
         assert!(!warns(&[&command[..], &["--secret", "A"]].concat()));
-        assert!(warns(&[&command[..], &["--env", "A=1"]].concat()));
+        for (flags, cause) in [
+            (["--env", "A=1"], "the secret A would replace the variable A"),
+            (["--unset-env", "A"], "--unset-secret A"),
+            (["--unset-secret", "a"], "did you mean `A`?"),
+            (["--env", "__OW_NAMESPACE=x"], "the host sets __OW_NAMESPACE"),
+        ] {
+            let refused = user.run(&[&command[..], &flags].concat());
+            assert!(refused.code != 0 && refused.stderr.contains(cause), "{refused:#?}");
+        }
+        assert!(warns(&[&command[..], &["--env", "A=1", "--secret", "A"]].concat()));
         assert!(!warns(&[&command[..], &["--env", "A=1", "--unset-secret", "A"]].concat()));
     }
     user.write("manifest.yaml", "apps: {shop: {source: shop, env: {A: 1}, secrets: A}}");

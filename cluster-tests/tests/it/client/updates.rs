@@ -85,3 +85,55 @@ fn a_conflict_is_repeated_only_if_the_entity_has_changed() {
     let conditions: Vec<&str> = requests.iter().filter_map(|line| Some(line.split_once("ifMatch=")?.1)).collect();
     assert_eq!((finished.code, conditions), (153, vec!["0.0.1%401", "0.0.2%402"]), "{finished:?}");
 }
+
+#[test]
+fn simultaneous_updates_keep_each_others_secrets_and_annotations() {
+    let (node, user) = start();
+    for line in ["action create echo echo.js", "trigger create tick", "rule create run tick echo -a old 1 -a kept 1"] {
+        user.ok(&words(line));
+    }
+    let names = ["A", "B", "C", "D", "E", "F"];
+    for name in names {
+        node.api().put(&format!("/secrets/{name}"), &json!({ "value": "hunter22" })).expect(200);
+    }
+    thread::scope(|scope| {
+        for name in names {
+            let user = &user;
+            scope.spawn(move || {
+                user.ok(&["action", "update", "echo", "--secret", name]);
+                user.ok(&["rule", "update", "run", "tick", "echo", "-a", name, "1"]);
+            });
+        }
+    });
+    assert_eq!(object(&user.json(&words("action get echo"))["annotations"])["whisp-secrets"], json!(names));
+    let rule = user.json(&words("rule update run tick echo --del-annotation old"));
+    let expected: Value = names.into_iter().chain(["kept"]).map(|name| (name, 1)).collect();
+    assert_eq!(object(&rule["annotations"]), expected);
+}
+
+#[test]
+fn a_misspelled_removal_is_refused_and_a_repeated_one_is_not() {
+    let (_node, user) = start();
+    for (noun, source) in [("action", " echo.js"), ("package", ""), ("trigger", "")] {
+        user.ok(&words(&format!("{noun} create {noun}{source} -p token 1 -a owner 1")));
+        for (flags, meant) in [("--unset-param tokne", "token"), ("--del-annotation Owner", "owner")] {
+            let error = user.fails(2, &words(&format!("{noun} update {noun} {flags}")));
+            assert!(error.contains(&format!("did you mean `{meant}`?")), "{error}");
+        }
+        for _ in 0..2 {
+            let updated =
+                user.json(&words(&format!("{noun} update {noun} --unset-param token --del-annotation owner")));
+            assert_eq!(updated["parameters"], json!([]));
+        }
+    }
+}
+
+#[test]
+fn an_update_does_not_skip_the_release_command_of_an_app() {
+    let app = r#"{"version": "0.0.1", "updated": 1, "annotations": [{"key": "whisp-app", "value": {"form": "server"}},
+        {"key": "whisp-processes", "value": {"release": "migrate"}}]}"#;
+    let (finished, requests) = other_hosts::run("action update shop --docker shop:2", &[("200 OK", app); 3]);
+    assert!(finished.code == 2 && finished.stderr.contains("`whisp app deploy shop`"), "{finished:?}");
+    assert!(requests.iter().all(|request| request.starts_with("GET")), "{requests:?}");
+    assert_eq!(other_hosts::run("action update shop -a note 1", &[("200 OK", app); 3]).0.code, 0);
+}

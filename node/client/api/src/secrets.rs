@@ -30,6 +30,11 @@ impl Flags {
         &self.secret
     }
 
+    /// The names after `--unset-secret`.
+    pub fn removed(&self) -> &[String] {
+        &self.unset_secret
+    }
+
     /// The names that replace the `stored` ones.
     ///
     /// # Errors
@@ -44,25 +49,37 @@ impl Flags {
             }
         }
         stored.extend(self.secret.iter().cloned());
-        for name in self.unset_secret.iter().filter(|name| !stored.remove(*name)) {
-            output::warning(format_args!("the secret {name} was not passed"));
-        }
+        stored.retain(|name| !self.unset_secret.contains(name));
         Ok(stored.into_iter().collect())
+    }
+
+    /// Checks the variables that a command sets, and the `absent` ones that it removes, against the resulting `secrets`.
+    ///
+    /// # Errors
+    /// If a secret would stay in effect in place of that change. With `--secret`, the user has asked for that.
+    pub fn check_variables(&self, secrets: &[String], set: &[&str], absent: &[&str]) -> Result<(), Error> {
+        for name in secrets {
+            let (is_set, is_asked_for) = (set.contains(&name.as_str()), self.secret.contains(name));
+            if is_set && is_asked_for {
+                output::warning(format_args!(
+                    "the secret {name} replaces the variable {name} at run time, so only a build gets the variable"
+                ));
+            } else if is_set {
+                return Err(Error::Usage(format!(
+                    "the secret {name} would replace the variable {name}; change it with `whisp secret set {name}`, add \
+                     --unset-secret {name} to use the variable, or add --secret {name} if the variable is only for the build"
+                )));
+            } else if absent.contains(&name.as_str()) && !is_asked_for {
+                return Err(Error::Usage(format!("{name} is a secret; stop passing it with --unset-secret {name}")));
+            }
+        }
+        Ok(())
     }
 }
 
 pub fn describe_missing(names: &str) -> String {
     let name = if names.contains(',') { "NAME" } else { names };
     format!("the namespace has no secret {names}; create it with `whisp secret set {name}`")
-}
-
-/// For an `--env` that has the name of one of the action's secrets. It is no error, because a build gets the variable.
-#[doc(hidden)]
-pub fn warn_of_replaced_variable(name: &str) {
-    output::warning(format_args!(
-        "the secret {name} replaces the variable {name} at run time; change it with `whisp secret set {name}`, or add \
-         --unset-secret {name}"
-    ));
 }
 
 /// Also keeps `..` out of a request's path.

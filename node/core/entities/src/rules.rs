@@ -10,7 +10,11 @@ use protocol::{
 use whisp_base::clock;
 
 use super::{
-    DiskUse, Entities, EntityError, Source, references, resolve::reference::Reference, transactions::unchanged,
+    DiskUse, Entities, EntityError, Source,
+    precondition::{self, IfMatch},
+    references,
+    resolve::reference::Reference,
+    transactions::unchanged,
 };
 
 impl Entities {
@@ -39,10 +43,12 @@ impl Entities {
         name: FullyQualifiedName,
         mut body: RuleBody,
         overwrite: bool,
+        if_match: Option<IfMatch>,
     ) -> Result<(Rule, RuleStatus), EntityError> {
         body.trigger = body.trigger.map(|trigger| trigger.resolved_in(&name.path.namespace));
         body.action = body.action.map(|action| action.resolved_in(&name.path.namespace));
-        self.transact(DiskUse::Grows, move |entities| entities.plan_rule(&name, body.clone(), overwrite)).await
+        self.transact(DiskUse::Grows, move |entities| entities.plan_rule(&name, body.clone(), overwrite, if_match))
+            .await
     }
 
     fn plan_rule(
@@ -50,6 +56,7 @@ impl Entities {
         name: &FullyQualifiedName,
         body: RuleBody,
         overwrite: bool,
+        if_match: Option<IfMatch>,
     ) -> Result<((Rule, RuleStatus), MetaTxn), EntityError> {
         let (source, caller) = (&self.0.meta, &name.path.namespace);
         references::check_access(source, caller, body.trigger.iter().chain(&body.action))?;
@@ -57,7 +64,9 @@ impl Entities {
             self.check_rule_ordering(annotations)?;
         }
         let mut txn = MetaTxn::default();
-        let (rule, status) = match read(source, name)? {
+        let known = read(source, name)?;
+        precondition::check(if_match, known.as_ref().map(|(_, it)| (it.version, it.updated_ms)))?;
+        let (rule, status) = match known {
             None => {
                 txn.conditions.push(unchanged(name, None));
                 (created(name, body)?, RuleStatus::Active)

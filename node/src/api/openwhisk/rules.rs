@@ -39,8 +39,8 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
         .await
 }
 
-/// `PUT …/rules/{name}?overwrite=`: 200 the stored rule · 400 missing trigger or action · 403 · 404 missing package ·
-/// 409 already exists or another kind of entity · 413.
+/// `PUT …/rules/{name}?overwrite=&ifMatch=`: 200 the stored rule · 400 missing trigger or action · 403 · 404 missing package ·
+/// 409 already exists, another kind of entity, or changed · 413.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
     call.state.groups.require(Feature::Rules)?;
@@ -48,7 +48,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     let (body, permit) = body.decode(|body| Ok(RuleBody::from_json(&Members::parse(body.text()?)?)?)).await?;
     collections::check_sizes(call, None, body.annotations.as_ref()).await?;
     let overwrite = call.query.boolean("overwrite", false)?;
-    let (rule, status) = call.state.entities.put_rule(name, body, overwrite).await?;
+    let (rule, status) = call.state.entities.put_rule(name, body, overwrite, collections::if_match(call)?).await?;
     collections::written(&RuleDocument::new(&rule, Some(status)), permit)
 }
 

@@ -30,11 +30,7 @@ impl BuildFlags {
     pub fn secrets(&self, stored: Option<&Value>) -> Vec<String> {
         let mut names: BTreeSet<&str> = secrets_in(stored).collect();
         names.extend(self.build_secret.iter().map(String::as_str));
-        for name in &self.unset_build_secret {
-            if !names.remove(name.as_str()) {
-                output::warning(format_args!("the secret {name} was not passed to the build"));
-            }
-        }
+        names.retain(|name| self.unset_build_secret.iter().all(|unset| unset != name));
         names.into_iter().map(str::to_owned).collect()
     }
 

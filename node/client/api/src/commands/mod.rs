@@ -2,7 +2,7 @@
 //!
 //! `values` parses `--param` and its relatives. `entity`, `listing` and `summary` print what the nouns have in common.
 //! Scripts parse that output, so its wording and spacing are those of `wsk`, except on a terminal.
-//! `update` merges what an update names into what is stored.
+//! `update` merges what an update names into what is stored. `removal` and `reserved` refuse the names in it that have no effect.
 //! `explain` rewords the host's refusals, and `suggest` finds what a mistyped name was meant for.
 
 mod action;
@@ -27,6 +27,8 @@ pub mod map;
 mod namespace;
 mod package;
 mod property;
+pub mod removal;
+pub mod reserved;
 mod rule;
 #[doc(hidden)]
 pub mod state;

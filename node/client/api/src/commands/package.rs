@@ -147,7 +147,8 @@ impl Put {
         let entity = if write == Write::Create { Annotated::Package } else { Annotated::Binding };
         let definition = Definition { publish, del_annotations, ..self.contents.definition(entity)? };
         let changes_parameters = definition.parameters.is_some() || !removals.is_empty();
-        let reply = removals.put_plain(&target, write, definition)?;
+        removals.check(&target, &definition)?;
+        let reply = removals.put(&target, write, definition)?;
         if changes_parameters {
             warn_of_feeds(&target, &reply);
         }

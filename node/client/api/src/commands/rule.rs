@@ -6,13 +6,15 @@ use serde_json::{Value, json};
 use whisp_public_api::settings::Annotated;
 
 use super::{
-    entity::{Entity, Target, Write},
+    entity::{self, Entity, Target, Write},
     listing::List,
+    update::{self, Removals},
     values::{self, Annotations, Assignments, Pair, Values},
 };
 use crate::{
     Collection, Connection, Error, Name,
     output::{self, bold, clean},
+    platform,
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -20,7 +22,13 @@ pub enum Command {
     /// Create a rule that invokes an action whenever a trigger fires
     Create(Put),
     /// Change a rule, or create it if it does not exist
-    Update(Put),
+    Update {
+        #[command(flatten)]
+        put: Put,
+        /// Remove an annotation
+        #[arg(long, value_name = "KEY")]
+        del_annotation: Vec<String>,
+    },
     /// Make a rule active
     Enable(Rule),
     /// Make a rule inactive
@@ -85,8 +93,8 @@ struct Definition {
 
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
-        Command::Create(put) => put.run(Write::Create),
-        Command::Update(put) => put.run(Write::Update),
+        Command::Create(put) => put.run(Write::Create, Vec::new()),
+        Command::Update { put, del_annotation } => put.run(Write::Update, del_annotation),
         Command::Enable(rule) => switch(&rule.target()?, "enable", "active"),
         Command::Disable(rule) => switch(&rule.target()?, "disable", "inactive"),
         Command::Status(rule) => {
@@ -124,39 +132,45 @@ impl Rule {
 }
 
 impl Put {
-    fn run(self, write: Write) -> Result<(), Error> {
+    fn run(self, write: Write, del_annotations: Vec<String>) -> Result<(), Error> {
         let target = self.rule.target()?;
         let (trigger, action) = (Name::parse(&self.trigger)?.to_string(), Name::parse(&self.action)?.to_string());
-        let annotations = self.new_annotations(&target, write)?.map(values::pairs);
-        target.written(write, &target.put(write, &Definition { trigger, action, annotations })?)
+        let mut change = entity::Definition { del_annotations, ..entity::Definition::default() }
+            .with_annotations(self.given_annotations(&target, write)?);
+        Removals::default().check(&target, &change)?;
+        let is_replacement = platform::is_wsk() && !self.annotations.is_empty() && change.del_annotations.is_empty();
+        if self.ordered == Some(Value::Bool(false)) {
+            change.del_annotations.push(ORDERED.to_owned());
+        }
+        if write == Write::Create || change.annotations.is_none() && change.del_annotations.is_empty() {
+            let definition = Definition { trigger, action, annotations: change.annotations };
+            return target.written(write, &target.put(write, &definition)?);
+        }
+        let given = change.annotations.unwrap_or_default();
+        let mut definition = Definition { trigger, action, annotations: None };
+        let reply = update::on_stored(&target, |route, stored| {
+            let mut merged = update::merge_annotations(&stored.entity.annotations, &given, &change.del_annotations);
+            if is_replacement {
+                // Only the ordering survives, because events would overtake each other without it.
+                merged.retain(|pair| pair.key == ORDERED || given.iter().any(|new| new.key == pair.key));
+            }
+            definition.annotations = Some(merged);
+            target.client.put(&route, &definition)
+        });
+        target.written(write, &reply.map_err(target.unable(write.verb()))?)
     }
 
-    /// The annotations that replace the stored ones. `--ordered` keeps the others, and `--annotation` keeps the ordering.
-    fn new_annotations(&self, target: &Target, write: Write) -> Result<Option<Values>, Error> {
-        let mut annotations: Values = self.annotations.read_for(Annotated::Rule)?;
-        if annotations.is_empty() && self.ordered.is_none() {
-            return Ok(None);
-        }
+    /// Those of `--annotation` and `--ordered`.
+    fn given_annotations(&self, target: &Target, write: Write) -> Result<Values, Error> {
+        let mut annotations = self.annotations.read_for(Annotated::Rule)?;
         if annotations.contains_key(ORDERED) && self.ordered.is_some() {
             return Err(Error::Usage(format!("Use either --ordered or the annotation '{ORDERED}'")));
         }
-        if write == Write::Update
-            && let Some(stored) = target.find()?
-        {
-            let (keeps_all, is_ordered) = (annotations.is_empty(), stored.ordering().is_some());
-            for pair in stored.annotations.into_iter().filter(|pair| keeps_all || is_ordered && pair.key == ORDERED) {
-                annotations.entry(pair.key).or_insert(pair.value);
-            }
+        if let Some(ordered) = self.ordered.as_ref().filter(|ordered| **ordered != Value::Bool(false)) {
+            require_ordering(target).map_err(target.unable(write.verb()))?;
+            annotations.insert(ORDERED.to_owned(), values::raw(ordered.clone()));
         }
-        match &self.ordered {
-            None => {}
-            Some(Value::Bool(false)) => _ = annotations.remove(ORDERED),
-            Some(ordered) => {
-                require_ordering(target).map_err(target.unable(write.verb()))?;
-                annotations.insert(ORDERED.to_owned(), values::raw(ordered.clone()));
-            }
-        }
-        Ok(Some(annotations))
+        Ok(annotations)
     }
 }
 

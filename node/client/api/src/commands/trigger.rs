@@ -19,7 +19,7 @@ use super::{
 use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
     output::{self, bold},
-    protection,
+    platform, protection,
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -183,13 +183,15 @@ impl Put {
             // `wsk` replaces all annotations, and a trigger without this one could not stop its feed.
             let annotations = with_feed(annotations, feed_of(&stored).as_ref());
             let is_deleted = del_annotations.iter().any(|key| key == PROTECT_PARAMETERS.name);
-            let protects = stored.annotation(PROTECT_PARAMETERS.name).filter(|_| !is_deleted);
+            let protects = stored.annotation(PROTECT_PARAMETERS.name).filter(|_| !is_deleted && platform::is_wsk());
             definition = definition.with_annotations(with_protection(annotations, protects));
         }
+        definition.del_annotations = del_annotations;
+        removals.check(&target, &definition)?;
         let changes_trigger = definition.parameters.is_some()
             || definition.annotations.is_some()
             || !removals.is_empty()
-            || !del_annotations.is_empty();
+            || !definition.del_annotations.is_empty();
         // The feed goes first because it is the likelier to refuse, and then nothing has changed.
         let invocation = feed
             .filter(|_| !for_feed.is_empty() || !changes_trigger)
@@ -197,7 +199,7 @@ impl Put {
             .transpose()
             .map_err(target.unable("update"))?;
         let reply = if changes_trigger || invocation.is_none() {
-            removals.put_plain(&target, Write::Update, Definition { del_annotations, ..definition })?
+            removals.put(&target, Write::Update, definition)?
         } else {
             target.get()?
         };

@@ -1,19 +1,19 @@
 //! Makes an update change only what it names.
 //!
-//! A `PUT` replaces all parameters, and all annotations of a package or trigger. `whisp` therefore reads the stored ones,
-//! and writes the result on the condition that the entity has not changed in between. `wsk` sends only the given ones.
+//! A `PUT` replaces all parameters, and all annotations except an action's. `whisp` therefore reads the stored ones, and
+//! writes the result on the condition that the entity has not changed in between. `wsk` sends only the given ones.
 
 use std::{thread, time::Duration};
 
 use protocol::entity::{Parameter, Parameters};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{
-    entity::{Definition, Exec, Target, Write},
+    entity::{Definition, Entity, Target, Write},
+    removal,
     values::Pair,
 };
-use crate::{Collection, Error, Name, Reply, Route, output, platform};
+use crate::{Collection, Error, Method, Name, Reply, Route, platform};
 
 /// How often an update is merged and sent while others change the entity.
 const MAX_ATTEMPTS: u64 = 20;
@@ -35,10 +35,9 @@ pub struct Removals {
 pub(super) struct Stored {
     version: String,
     updated: Option<u64>,
-    exec: Exec,
-    binding: Value,
     pub parameters: Parameters,
-    annotations: Vec<Pair>,
+    #[serde(skip)]
+    pub entity: Entity,
 }
 
 impl Removals {
@@ -56,73 +55,86 @@ impl Removals {
         platform::is_wsk() && self.is_empty()
     }
 
-    /// Writes `definition`, which has only what the user has given, to `target` through `send`.
-    pub(super) fn put(
-        &self,
-        target: &Target,
-        write: Write,
-        mut definition: Definition,
-        mut send: impl FnMut(Route, &Definition) -> Result<Reply, Error>,
-    ) -> Result<Reply, Error> {
-        let route = |overwrite: bool| target.name.route(target.collection).query("overwrite", overwrite);
-        let merges_parameters = !self.is_empty() || definition.parameters.is_some() && !platform::is_wsk();
-        // The host merges those of an action.
-        let merges_annotations = target.collection != Collection::Actions
-            && (!definition.del_annotations.is_empty() || definition.annotations.is_some() && !platform::is_wsk());
-        if write == Write::Create || !merges_parameters && !merges_annotations {
-            return send(route(write == Write::Update), &definition);
-        }
-        let given = definition.parameters.clone().unwrap_or_default();
-        let given_annotations = if merges_annotations { definition.annotations.take() } else { None };
-        let deleted = if merges_annotations { std::mem::take(&mut definition.del_annotations) } else { Vec::new() };
-        let absent = Stored::default();
-        let (mut stored, mut attempt) = (Stored::read(target)?, 1);
-        loop {
-            let Stored { parameters, annotations, .. } = stored.as_ref().unwrap_or(&absent);
-            if merges_parameters {
-                definition.parameters = Some(self.merge(parameters, &given));
-            }
-            if merges_annotations {
-                let given = given_annotations.as_deref().unwrap_or_default();
-                definition.annotations = Some(merge_annotations(annotations, given, &deleted));
-            }
-            // Without `overwrite`, the write fails if somebody else has just created the entity.
-            let condition = stored.as_ref().and_then(Stored::precondition);
-            let route = condition.iter().fold(route(stored.is_some()), |route, it| route.query("ifMatch", it));
-            let conflict = match send(route, &definition) {
-                Err(error) if error.status() == Some(409) && attempt < MAX_ATTEMPTS => error,
-                outcome => return outcome.inspect(|_| self.warn_of_absent(target, parameters)),
-            };
-            thread::sleep(Duration::from_millis(rand::random_range(0..=25 * attempt)));
-            (stored, attempt) = (Stored::read(target)?, attempt + 1);
-            if stored.as_ref().and_then(Stored::precondition) == condition {
-                return Err(conflict);
-            }
-        }
+    pub(super) fn changes_parameters(&self, definition: &Definition) -> bool {
+        !self.is_empty() || definition.parameters.is_some() && !platform::is_wsk()
     }
 
-    /// [`Self::put`] for a package or trigger.
-    pub(super) fn put_plain(&self, target: &Target, write: Write, definition: Definition) -> Result<Reply, Error> {
-        self.put(target, write, definition, |route, body| target.client.put(&route, body))
-            .map_err(target.unable(write.verb()))
+    /// Applies [`removal::check`] to the parameters and annotations that an update of `target` removes.
+    pub(super) fn check(&self, target: &Target, definition: &Definition) -> Result<(), Error> {
+        let deleted = if platform::is_wsk() { &[] } else { definition.del_annotations.as_slice() };
+        if self.unset_param.is_empty() && deleted.is_empty() {
+            return Ok(());
+        }
+        let stored = Stored::read(target).map_err(target.unable("update"))?.unwrap_or_default();
+        let own: Vec<&str> = stored.parameters.0.iter().map(|it| &*it.key).collect();
+        let given: Vec<&str> = definition.parameters.iter().flat_map(|given| &given.0).map(|it| &*it.key).collect();
+        removal::check("own parameter or variable", &self.unset_param, &own, &given)?;
+        let given = definition.annotations.as_deref().unwrap_or_default();
+        removal::check("annotation", deleted, &keys(&stored.entity.annotations), &keys(given))
+    }
+
+    /// Writes `definition`, which has only what the user has given, to a package or trigger.
+    pub(super) fn put(&self, target: &Target, write: Write, mut definition: Definition) -> Result<Reply, Error> {
+        let merges_parameters = self.changes_parameters(&definition);
+        let merges_annotations =
+            !definition.del_annotations.is_empty() || definition.annotations.is_some() && !platform::is_wsk();
+        if write == Write::Create || !merges_parameters && !merges_annotations {
+            return target.put(write, &definition);
+        }
+        let given = definition.parameters.clone().unwrap_or_default();
+        let given_annotations = definition.annotations.take_if(|_| merges_annotations).unwrap_or_default();
+        let deleted = std::mem::take(&mut definition.del_annotations);
+        let reply = on_stored(target, |route, stored| {
+            if merges_parameters {
+                definition.parameters = Some(self.merge(&stored.parameters, &given));
+            }
+            if merges_annotations {
+                definition.annotations =
+                    Some(merge_annotations(&stored.entity.annotations, &given_annotations, &deleted));
+            }
+            target.client.put(&route, &definition)
+        });
+        reply.map_err(target.unable(write.verb()))
     }
 
     /// A variable stays one when `--param` changes its value.
-    fn merge(&self, stored: &Parameters, given: &Parameters) -> Parameters {
+    pub(super) fn merge(&self, stored: &Parameters, given: &Parameters) -> Parameters {
         let kept = || stored.0.iter().filter(|old| self.spares(&old.key, Some(given)));
         let is_variable = |new: &Parameter| new.init || kept().any(|old| old.init && old.key == new.key);
         kept().cloned().chain(given.0.iter().map(|new| Parameter { init: is_variable(new), ..new.clone() })).collect()
     }
+}
 
-    fn warn_of_absent(&self, target: &Target, stored: &Parameters) {
-        for key in self.unset_param.iter().filter(|key| stored.get(key).is_none()) {
-            let noun = target.collection.singular();
-            output::warning(format_args!("the {noun} has no parameter or variable {key} of its own to remove"));
+/// Calls `send` with the stored entity, which is empty if there is none, and with the route of a `PUT` that succeeds only
+/// while it is unchanged. Repeats that after each change by somebody else.
+pub(super) fn on_stored(
+    target: &Target,
+    mut send: impl FnMut(Route, &Stored) -> Result<Reply, Error>,
+) -> Result<Reply, Error> {
+    let absent = Stored::default();
+    let (mut stored, mut attempt) = (Stored::read(target)?, 1);
+    loop {
+        // Without `overwrite`, the write fails if somebody else has just created the entity.
+        let route = target.name.route(target.collection).query("overwrite", stored.is_some());
+        let condition = stored.as_ref().and_then(Stored::precondition);
+        let route = condition.iter().fold(route, |route, it| route.query("ifMatch", it));
+        let conflict = match send(route, stored.as_ref().unwrap_or(&absent)) {
+            Err(error) if error.status() == Some(409) && attempt < MAX_ATTEMPTS => error,
+            outcome => return outcome,
+        };
+        thread::sleep(Duration::from_millis(rand::random_range(0..=25 * attempt)));
+        (stored, attempt) = (Stored::read(target)?, attempt + 1);
+        if stored.as_ref().and_then(Stored::precondition) == condition {
+            return Err(conflict);
         }
     }
 }
 
-fn merge_annotations(stored: &[Pair], given: &[Pair], deleted: &[String]) -> Vec<Pair> {
+pub(super) fn keys(pairs: &[Pair]) -> Vec<&str> {
+    pairs.iter().map(|pair| pair.key.as_str()).collect()
+}
+
+pub(super) fn merge_annotations(stored: &[Pair], given: &[Pair], deleted: &[String]) -> Vec<Pair> {
     let is_kept = |old: &&Pair| !deleted.contains(&old.key) && given.iter().all(|new| new.key != old.key);
     let copy = |pair: &Pair| Pair { key: pair.key.clone(), value: pair.value.clone(), init: pair.init };
     stored.iter().filter(is_kept).chain(given).map(copy).collect()
@@ -132,12 +144,13 @@ impl Stored {
     /// `None` if the entity does not exist.
     fn read(target: &Target) -> Result<Option<Self>, Error> {
         let route = target.name.route(target.collection).query("code", false).query("inherited", false);
-        let mut stored: Self = match target.client.get_as(&route) {
+        let reply = match target.client.send(Method::GET, &route, None).and_then(Reply::success) {
             Err(error) if error.is_not_found() => return Ok(None),
             found => found?,
         };
+        let mut stored = Self { entity: reply.json()?, ..reply.json()? };
         // A sequence shows its components in place of parameters.
-        if stored.exec.components.is_some() {
+        if stored.entity.exec.components.is_some() {
             stored.parameters = Parameters::default();
         }
         // A host without roles, such as OpenWhisk, ignores `inherited`.
@@ -154,7 +167,7 @@ impl Stored {
     fn parent(&self, name: &Name) -> Option<Name> {
         let (namespace, package) = match &name.package {
             Some(package) => (name.namespace.as_str(), package.as_str()),
-            None => (self.binding["namespace"].as_str()?, self.binding["name"].as_str()?),
+            None => (self.entity.binding["namespace"].as_str()?, self.entity.binding["name"].as_str()?),
         };
         Some(Name { namespace: namespace.to_owned(), package: None, entity: package.to_owned() })
     }

@@ -16,6 +16,7 @@ use serde_json::{Map, Value, json};
 use whisp_client::{
     Connection,
     build::{BuildFlags, PLAN_ANNOTATION},
+    commands::removal,
     image::{DockerBuild, FILES_ANNOTATION, ImageSource},
     output::{self, bold},
     secrets,
@@ -151,14 +152,18 @@ impl Arguments {
         }
         let named =
             stored.as_ref().and_then(|stored| serde_json::from_value(json!(stored.annotation_map().get(SECRETS))).ok());
-        let secrets = self.secrets.apply(&host.client, named.unwrap_or_default())?;
-        secrets.iter().filter(|name| variables.sets(name)).for_each(|name| secrets::warn_of_replaced_variable(name));
+        let named: Vec<String> = named.unwrap_or_default();
+        let secrets = self.secrets.apply(&host.client, named.iter().cloned().collect())?;
+        let own = stored.iter().flat_map(|stored| &stored.parameters).filter(|it| !inherited.contains(it));
+        let own: Vec<_> = own.cloned().collect();
+        variables.check(&own, &self.secrets, &named, &secrets)?;
         let stored_variables = stored.as_ref().map_or(&inherited, |stored| &stored.parameters);
         let all_variables = variables.resulting(stored_variables, &secrets);
         let secrets = (!self.secrets.is_empty()).then_some(secrets);
 
         let annotations = stored.as_ref().map(Stored::annotation_map).unwrap_or_default();
         let kept_values = stored.iter().flat_map(|stored| &stored.parameters).map(|it| it.value.as_str().to_owned());
+        removal::check_build_secrets(&self.build, annotations.get(PLAN_ANNOTATION))?;
         let build_secrets = self.build.secrets(annotations.get(PLAN_ANNOTATION));
         let source = self.source(build_secrets, variables.values().chain(kept_values).collect(), stored.as_ref())?;
         let Draft { bundle, settings, omitted } = self.draft(&host, source, stored.as_ref())?;
@@ -183,8 +188,7 @@ impl Arguments {
         if let Some(kind) = without_kind.and_then(|stored| Self::kept_kind(&host, stored, &bundle)) {
             body["exec"]["kind"] = kind.into();
         }
-        let own = stored.iter().flat_map(|stored| &stored.parameters).filter(|it| !inherited.contains(it));
-        if let Some(parameters) = variables.apply(&own.cloned().collect::<Vec<_>>()) {
+        if let Some(parameters) = variables.apply(&own) {
             body["parameters"] = parameters;
         }
         if let Some(stored) = &stored {

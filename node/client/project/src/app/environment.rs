@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, env, path::PathBuf};
 
 use protocol::annotations::SECRETS;
 use serde_json::{Map, Value, json};
-use whisp_client::output;
+use whisp_client::{
+    Error,
+    commands::{removal, reserved},
+    secrets,
+};
 use whisp_plan::sqlite::Variables;
 
 use super::settings::check_variable;
@@ -46,7 +50,9 @@ pub(super) fn read(files: &[PathBuf], assignments: &[String], flag: &str) -> Res
     }
     for text in assignments {
         let (name, value) = text.split_once('=').map_or((text.as_str(), None), |(name, value)| (name, Some(value)));
-        check_variable(name).map_err(|cause| format!("{flag}: {cause}"))?;
+        check_variable(name)
+            .and_then(|()| reserved::check_for_app(name))
+            .map_err(|cause| format!("{flag}: {cause}"))?;
         let value = value.map(str::to_owned).or_else(|| env::var(name).ok());
         let value =
             value.ok_or_else(|| format!("{flag} {name}: this shell has no such variable; write {name}=VALUE"))?;
@@ -69,8 +75,23 @@ impl Changes {
         self.0.values().flatten().cloned()
     }
 
-    pub fn sets(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(Option::is_some)
+    /// Refuses the changes that would have no effect on an app with its `own` parameters. `flags` turn its `earlier`
+    /// secrets into `secrets`.
+    pub fn check(
+        &self,
+        own: &[Parameter],
+        flags: &secrets::Flags,
+        earlier: &[String],
+        secrets: &[String],
+    ) -> Result<(), Error> {
+        let names =
+            |is_set: bool| self.0.iter().filter(move |(_, value)| value.is_some() == is_set).map(|(name, _)| name);
+        let stored: Vec<&str> = own.iter().map(|it| it.key.as_str()).collect();
+        let set: Vec<&str> = names(true).map(String::as_str).collect();
+        let absent: Vec<&str> = names(false).map(String::as_str).filter(|name| !stored.contains(name)).collect();
+        flags.check_variables(secrets, &set, &absent)?;
+        removal::check_secrets(flags, earlier)?;
+        removal::check("own variable", &names(false).cloned().collect::<Vec<_>>(), &stored, &set)
     }
 
     /// What the app has after these changes to its `stored` parameters, with its `secrets`.
@@ -83,11 +104,6 @@ impl Changes {
 
     /// The parameters that replace the `stored` ones, or `None` if those stay.
     pub fn apply(&self, stored: &[Parameter]) -> Option<Value> {
-        for (name, _) in
-            self.0.iter().filter(|(name, value)| value.is_none() && !stored.iter().any(|it| it.key == **name))
-        {
-            output::warning(format_args!("the app has no variable {name} of its own to remove"));
-        }
         let kept = stored.iter().filter(|parameter| !self.0.contains_key(&parameter.key)).map(Parameter::to_request);
         let set = self.0.iter().filter_map(|(name, value)| Some(json!({ "key": name, "value": value.as_ref()? })));
         // Release 0.3 builds again if the order changes.

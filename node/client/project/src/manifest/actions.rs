@@ -4,6 +4,7 @@ use protocol::annotations::{CONDUCTOR, FINAL, FORK, RAW_HTTP, RETRY, SECRETS, WE
 use protocol::retry::RetryPolicy;
 use serde_json::{Map, Value, json};
 use whisp_client::build::PLAN_ANNOTATION;
+use whisp_client::commands::reserved;
 use whisp_plan::{PlanSettings, programs};
 
 use super::{
@@ -87,7 +88,9 @@ impl Reader<'_> {
         let secrets = Self::items(fields.get("secrets"));
         for Entry { key, at, value } in self.entries(fields.get("env"), "`env`") {
             // Only an app has a port.
-            if let Some(cause) = check_variable(key).err().filter(|_| key != "PORT") {
+            if let Some(cause) =
+                check_variable(key).err().filter(|_| key != "PORT").or(reserved::check_for_function(key).err())
+            {
                 self.error(at, cause);
             } else if inputs.iter().any(|input| input.key == *key) {
                 self.error(at, format!("`{key}` is also among the function's `inputs`; remove one of the two"));

@@ -16,6 +16,7 @@ use protocol::{
 };
 use serde_json::{Map, Value};
 use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
+use whisp_client::commands::reserved;
 use whisp_plan::paths::INDEX;
 
 use super::{FileUse, Purpose, Reader, fields::Fields, keys::APP_KEYS, overrides::Target, variables::as_text};
@@ -204,7 +205,7 @@ impl Reader<'_> {
         let merged: BTreeMap<&str, &Entry> = entries.iter().chain(&overrides).map(|it| (&*it.key, it)).collect();
         let mut variables = Inputs::new();
         for Entry { key, at, value } in merged.into_values() {
-            if let Err(cause) = settings::check_variable(key) {
+            if let Err(cause) = settings::check_variable(key).and_then(|()| reserved::check_for_app(key)) {
                 self.error(at, with_keys(&cause));
             }
             let param = self.context.params.get_mut(key).map(|param| as_text(param.take()));

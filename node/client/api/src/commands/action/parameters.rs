@@ -10,6 +10,7 @@ use crate::{
     Collection, Error, Name,
     commands::{
         entity::{Definition, Entity, Target, Write},
+        reserved,
         update::Removals,
         values::{Pair, Values, raw},
     },
@@ -48,6 +49,7 @@ pub(super) fn add_variables(parameters: &mut Vec<Pair>, flags: &[String]) -> Res
     for flag in flags {
         let (name, value) = flag.split_once('=').map_or((flag.as_str(), None), |(name, value)| (name, Some(value)));
         let key = parse_name(name).map_err(|cause| Error::Usage(format!("--env: {cause}")))?;
+        reserved::check_for_function(name).map_err(|cause| Error::Usage(format!("--env: {cause}")))?;
         let value = value.map(str::to_owned).or_else(|| std::env::var(name).ok());
         let value = value.ok_or_else(|| {
             Error::Usage(format!("--env {name}: this shell has no such variable; write {name}=VALUE"))

@@ -2,18 +2,21 @@
 
 use std::path::Path;
 
-use protocol::annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT, WEB_STRICT};
+use protocol::{
+    annotations::{FINAL, RAW_HTTP, REQUIRE_WHISK_AUTH, SECRETS, WEB_EXPORT, WEB_STRICT},
+    app,
+};
 use serde_json::Value;
 use whisp_imports::{FunctionSource, Resolution, Resolver};
 use whisp_public_api::settings::{Annotated, Subject};
 
 use super::{build, check::CheckFlags, limits, parameters};
 use crate::{
-    Collection, Connection, Error, Name,
-    build::{BUILD_ANNOTATION, BuildFlags, BuildRequest},
+    Collection, Connection, Error, Name, Route,
+    build::{BUILD_ANNOTATION, BuildFlags, BuildRequest, PLAN_ANNOTATION},
     commands::{
         entity::{Definition, Entity, Exec, Target, Write},
-        suggest,
+        removal, suggest,
         update::{self, Removals, Stored},
         values::{Annotations, Assignments, Pair, Parameters, Values, as_annotations, check_settings, pairs, raw},
     },
@@ -128,6 +131,7 @@ impl Put {
         let asks_for_final = annotations.get(FINAL).is_some_and(|value| value.get() == "true");
         let mut given = pairs(self.parameters.read()?);
         parameters::add_variables(&mut given, &self.env)?;
+        let given_parameters: Vec<(String, bool)> = given.iter().map(|pair| (pair.key.clone(), pair.init)).collect();
         let mut definition = Definition {
             parameters: update::given(given),
             limits: self.limits(),
@@ -164,7 +168,7 @@ impl Put {
         if let Some(name) = path.and_then(source::trace_name).filter(|_| names_source) {
             annotations.entry(protocol::annotations::SOURCE_FILE.to_owned()).or_insert_with(|| raw(name));
         }
-        let mut request = build::request(&definition, &annotations, path);
+        let request = build::request(&definition, &annotations, path);
         if request.is_none() && own_image.is_none() && !self.build.is_empty() {
             return Err(Error::Usage(
                 "Build secrets and --no-cache apply to a build; add the action's source".to_owned(),
@@ -173,7 +177,8 @@ impl Put {
         let may_build = request.as_ref().is_some_and(BuildRequest::builds) || path.is_some_and(source::is_project);
         let may_become_strict = may_become_strict(&definition, &annotations);
         let stored = match write {
-            Write::Update if may_become_strict => target.find()?,
+            Write::Update if may_become_strict || !removals.is_empty() => target.find()?,
+            Write::Update if definition.exec.is_some() && !platform::is_wsk() => target.find()?,
             Write::Update if may_build || own_image.is_some() || !self.build.is_empty() => target.find()?,
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
             // The update itself reports what is wrong with the host.
@@ -186,31 +191,25 @@ impl Put {
         };
         let stored = stored.unwrap_or_default();
         self.check_flags(definition.exec.as_ref().unwrap_or(&stored.exec).components.is_some())?;
+        check_release(&target, &stored, &definition)?;
         if may_become_strict && is_web(&stored, &annotations) && stored.annotation::<Value>(WEB_STRICT).is_none() {
             annotations.insert(WEB_STRICT.to_owned(), raw(true));
         }
         if let Some(secret) = &self.web_secure {
             secure(secret, &stored, &mut annotations, &mut definition.del_annotations)?;
         }
-        let given = annotations.get(SECRETS).and_then(|names| serde_json::from_str(names.get()).ok());
-        let names = given.or_else(|| stored.annotation(SECRETS)).unwrap_or_default();
-        let names = self.secrets.apply(&target.client, names)?;
+        let names = self.secret_names(&target, &stored, &annotations)?;
         if !definition.del_annotations.iter().any(|key| key == SECRETS) {
-            let replaced = definition.parameters.iter().flat_map(|given| &given.0);
-            let replaced = replaced.filter(|pair| pair.init && names.iter().any(|name| *name == pair.key));
-            replaced.for_each(|pair| secrets::warn_of_replaced_variable(&pair.key));
+            self.check_secrets(&names, &stored, &given_parameters, removals)?;
         }
         if let Some((folder, code)) = path.zip(definition.exec.as_ref().and_then(|exec| exec.code.as_deref())) {
             let secrets = (!self.secrets.is_empty() || annotations.contains_key(SECRETS)).then_some(names.as_slice());
             let files = VariableFiles::of_function(folder, code);
             parameters::check_variable_files(&target, &files, definition.parameters.as_ref(), removals, secrets)?;
         }
-        if !self.secrets.is_empty() {
-            annotations.insert(SECRETS.to_owned(), raw(names));
-        }
-        if let Some(request) = &mut request {
-            build::apply_flags(&self.build, &stored, request, &mut annotations)?;
-        }
+        let mut definition = definition.with_annotations(annotations.clone());
+        removals.check(&target, &definition)?;
+        removal::check_build_secrets(&self.build, stored.annotation(PLAN_ANNOTATION).as_ref())?;
         if let Some((source, exec)) = own_image.zip(definition.exec.as_mut()) {
             let previous = stored.annotation(FILES_ANNOTATION);
             let image = source.upload(&target.client, previous.as_ref(), self.build.no_cache)?;
@@ -221,18 +220,66 @@ impl Put {
             // A host without versions would ignore the weight and send all invocations to the new code.
             super::history::require_versions(&target)?;
         }
-        let mut warnings = Vec::new();
-        let stored = removals.put(&target, write, definition.with_annotations(annotations), |route, body| {
+
+        let merges_parameters = removals.changes_parameters(&definition);
+        let keeps_plan = request.is_some() && stored.annotation::<Value>(PLAN_ANNOTATION).is_some();
+        let repeats_stored = merges_parameters || keeps_plan || !self.secrets.is_empty() || !self.build.is_empty();
+        let (given, mut warnings) = (definition.parameters.clone(), Vec::new());
+        // The host merges the annotations, but not the lists of secrets in them.
+        let mut send = |route: Route, stored: &Entity, parameters| {
+            let (mut annotations, mut request) = (annotations.clone(), request.clone());
+            if !self.secrets.is_empty() {
+                annotations.insert(SECRETS.to_owned(), raw(self.secret_names(&target, stored, &annotations)?));
+            }
+            if let Some(request) = &mut request {
+                build::apply_flags(&self.build, stored, request, &mut annotations)?;
+            }
+            definition = Definition { parameters, ..std::mem::take(&mut definition) }.with_annotations(annotations);
             let route = canary.iter().fold(route, |route, weight| route.query("canary", weight));
             warnings.clear();
-            self.checking.put(&target, &route, body, request.as_ref(), &mut warnings)
-        });
+            self.checking.put(&target, &route, &definition, request.as_ref(), &mut warnings)
+        };
+        let stored = if write == Write::Update && repeats_stored {
+            update::on_stored(&target, |route, stored| {
+                let merged = || removals.merge(&stored.parameters, &given.clone().unwrap_or_default());
+                send(route, &stored.entity, if merges_parameters { Some(merged()) } else { given.clone() })
+            })
+        } else {
+            send(target.name.route(Collection::Actions).query("overwrite", write == Write::Update), &stored, given)
+        };
         warnings.iter().for_each(output::warning);
         let stored = stored.map_err(target.unable(write.verb()))?;
         if write == Write::Update && !platform::is_wsk() {
             limits::warn_if_excluded(&target, &stored);
         }
         target.written(write, &stored)
+    }
+
+    /// The action's secrets after this command, whose `annotations` may replace the `stored` list.
+    fn secret_names(&self, target: &Target, stored: &Entity, annotations: &Values) -> Result<Vec<String>, Error> {
+        let given = annotations.get(SECRETS).and_then(|names| serde_json::from_str(names.get()).ok());
+        self.secrets.apply(&target.client, given.or_else(|| stored.annotation(SECRETS)).unwrap_or_default())
+    }
+
+    /// Refuses the flags that the secrets `names` would leave without effect. `given` has the key of each parameter that a
+    /// flag sets, and whether that flag is `--env`.
+    fn check_secrets(
+        &self,
+        names: &[String],
+        stored: &Entity,
+        given: &[(String, bool)],
+        removals: &Removals,
+    ) -> Result<(), Error> {
+        let earlier: Vec<String> = stored.annotation(SECRETS).unwrap_or_default();
+        removal::check_secrets(&self.secrets, &earlier)?;
+        let stays_variable =
+            |key: &str| removals.spares(key, None) && stored.parameters.iter().any(|it| it.init && it.key == key);
+        let set = given.iter().filter(|(key, is_variable)| *is_variable || stays_variable(key));
+        let set: Vec<&str> = set.map(|(key, _)| key.as_str()).collect();
+        let present = update::keys(&stored.parameters);
+        let absent: Vec<&str> =
+            removals.unset_param.iter().map(String::as_str).filter(|it| !present.contains(it)).collect();
+        self.secrets.check_variables(names, &set, &absent)
     }
 
     /// The image to upload, which from here on counts as `--docker`. A Dockerfile takes SOURCE as its context.
@@ -366,6 +413,20 @@ fn check_annotations(
     let entity = if kind == Some("sequence") { Annotated::Sequence } else { Annotated::Function };
     let subject = Subject { is_complete: write == Write::Create, kind, ..Subject::new(entity, &annotations) };
     check_settings(given_keys, &subject)
+}
+
+/// Refuses new code for an app that has a release command, which only a rollout runs.
+fn check_release(target: &Target, stored: &Entity, definition: &Definition) -> Result<(), Error> {
+    let kept =
+        |key: &str| stored.annotation::<Value>(key).filter(|_| definition.del_annotations.iter().all(|it| it != key));
+    let has_release = kept(app::processes::ANNOTATION).is_some_and(|processes| processes["release"].is_string());
+    if has_release && kept(app::ANNOTATION).is_some() && definition.exec.is_some() && !platform::is_wsk() {
+        let name = target.name.relative();
+        return Err(Error::Usage(format!(
+            "'{name}' is an app, and this update would skip its release command; deploy it with `whisp app deploy {name}`"
+        )));
+    }
+    Ok(())
 }
 
 /// Without a new `exec`, the stored one decides.
