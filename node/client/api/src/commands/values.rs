@@ -167,18 +167,29 @@ fn parse_pair(key: &str, text: &str) -> Result<(String, Box<RawValue>), Error> {
         }
         output::warning(message);
     }
-    // wsk puts quotes around text that is not JSON, so scripts rely on escapes such as `\n`. Text with which that
-    // fails, such as `C:\dir`, is taken literally, unless it is evidently JSON with a mistake.
+    // wsk puts quotes around text that is not JSON, so its scripts rely on escapes such as `\n`, which `CORP\nina` has
+    // too. Text with which that fails, such as `CORP\ada`, is taken literally, unless it is evidently JSON with a mistake.
     let value = match (serde_json::from_str(text), serde_json::from_str::<String>(&format!("\"{text}\""))) {
         _ if scalars::stays_text(text.trim()) => raw(text),
         (Ok(json), _) => compact(json),
-        (Err(_), Ok(unescaped)) => raw(unescaped),
+        (Err(_), Ok(unescaped)) if unescaped == text || platform::is_wsk() => raw(unescaped),
+        (Err(_), Ok(_)) if !is_windows_path(text) => {
+            return Err(Error::Usage(format!(
+                r#"The value of '{key}' has a backslash that may be an escape. Write it as a JSON string, such as '"a\nb"' for a line break or '"a\\nb"' for a backslash"#
+            )));
+        }
         (Err(error), _) if text.trim_start().starts_with(['{', '[']) && text.contains('"') => {
             return Err(Error::Failed(format!("The value of '{key}' is not valid JSON: {error}")));
         }
         _ => raw(text),
     };
     Ok((key.to_owned(), value))
+}
+
+/// Doubled backslashes were probably written for a reader of escapes.
+fn is_windows_path(text: &str) -> bool {
+    let has_drive = matches!(text.as_bytes(), [drive, b':', b'\\', ..] if drive.is_ascii_alphabetic());
+    (has_drive || text.starts_with(r".\") || text.starts_with(r"..\")) && !text.contains(r"\\")
 }
 
 fn read_file(path: &Path) -> Result<Values, Error> {
@@ -227,11 +238,15 @@ mod tests {
             ("1e-3", "1e-3"),
             ("", r#""""#),
             ("[draft] title", r#""[draft] title""#),
-            (r"a\nb", r#""a\nb""#),
+            (r#""a\nb""#, r#""a\nb""#),
+            (r"C:\new\table", r#""C:\\new\\table""#),
             (r"C:\dir", r#""C:\\dir""#),
             (r#"x", "other": "y"#, r#""x\", \"other\": \"y""#),
         ] {
             assert_eq!(parse_pair("k", text).unwrap().1.get(), json);
+        }
+        for text in [r"a\nb", r"CORP\tom", r"C:\\new", r"\bword\b"] {
+            assert!(parse_pair("k", text).unwrap_err().to_string().contains("may be an escape"), "{text}");
         }
         assert!(parse_pair("k", r#"{"a": 1"#).unwrap_err().to_string().contains("'k' is not valid JSON"));
     }
