@@ -35,6 +35,10 @@ fn properties_select_the_host_and_the_key() {
     let all = user.json(&words("property get"));
     assert_eq!((&all["apiversion"], &all["apibuild"]), (&json!("v1"), &node.api().get("//api/v1").json()["build"]));
     user.fails(1, &words("property set --apihost ftp://fn.test --auth a:b"));
+    assert!(user.fails(2, &words("property set --auth a:b")).contains("would be lost"));
+    user.ok(&words("property set --auth a:b --force"));
+    user.ok(&["property", "set", "--auth", &key, "--force"]);
+    user.ok(&["property", "set", "--auth", &key]);
     assert_eq!(namespace(&user, &[]), "tester");
 
     let verbose = user.run(&words("action list -v -i -i"));

@@ -181,6 +181,8 @@ fn whoami_follows_contexts_variables_and_flags() {
     assert_eq!(identity(&user, &["--context", "reader", "whoami"]), json!(["reader", "viewer"]));
 
     user.ok(&["context", "remove", "reader"]);
+    assert!(user.fails(2, &["action", "list"]).contains("it was removed"));
+    user.ok(&["context", "use", "default"]);
     assert_eq!(user.json(&["context", "list"]), json!([{ "name": "default", "apihost": url, "current": true }]));
     user.set_variable("WHISP_CONTEXT", "reader");
     assert!(user.fails(2, &["whoami"]).contains("no context `reader`"));

@@ -160,9 +160,10 @@ impl Settings {
     /// The key to send, and the next step if the host rejects it.
     pub fn credentials(&self) -> Result<(String, String), Error> {
         match &self.key {
-            Some((key, source)) => {
-                Ok((key.clone(), format!("check the key in {source}, or set one with `whisp property set --auth KEY`")))
-            }
+            Some((key, source)) => Ok((
+                key.clone(),
+                format!("check the key in {source}, or set one with `whisp property set --auth KEY --force`"),
+            )),
             None if HostList::parse(self.host())?.iter().all(transport::is_loopback) => {
                 Ok((DEVELOPMENT_KEY.to_owned(), NO_KEY.to_owned()))
             }

@@ -126,6 +126,7 @@ pub(crate) fn existing_path(name: &str) -> Result<PathBuf, Error> {
     }
     let names = names()?;
     let next_step = match closest(name, names.iter().map(String::as_str)) {
+        _ if current()? == name => format!("it was removed, so choose another, as with `whisp context use {DEFAULT}`"),
         Some(similar) => format!("did you mean `{similar}`?"),
         None => format!("create it with `whisp context add {name} --apihost URL --auth KEY`"),
     };

@@ -160,8 +160,8 @@ fn remove(Named { name, json }: &Named) -> Result<(), Error> {
     let path = contexts::existing_path(name)?;
     fs::remove_file(&path).map_err(|error| Error::Failed(format!("Unable to remove '{}': {error}", path.display())))?;
     if contexts::current()? == *name {
-        contexts::set_current(DEFAULT)?;
-        output::warning("that was the current context, so commands now use ~/.wskprops");
+        // It stays the current one, so that no later command goes to another host unasked.
+        output::warning("that was the current context; choose another with `whisp context use NAME`");
     }
     if *json {
         return output::json(&json!({ "removed": name }));

@@ -138,7 +138,7 @@ pub fn logout(connection: &Connection) -> Result<(), Error> {
     if connection.json { output::json(&json!({ "signedOut": true })) } else { output::ok("signed out") }
 }
 
-fn signed_in_key(file: &Properties) -> Option<&str> {
+pub(super) fn signed_in_key(file: &Properties) -> Option<&str> {
     file.get("AUTH").filter(|key| key.split(':').next() == file.get(SIGN_IN))
 }
 

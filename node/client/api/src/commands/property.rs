@@ -8,8 +8,9 @@ use std::{
 use clap::Arg;
 use serde_json::{Value, json};
 
+use super::login;
 use crate::{
-    Connection, DEFAULT_NAMESPACE, Error, HostList, Properties, Route,
+    Connection, DEFAULT_NAMESPACE, DEVELOPMENT_KEY, Error, HostList, Properties, Route,
     client::transport,
     output::{self, bold},
     platform,
@@ -23,6 +24,9 @@ pub enum Command {
         /// Namespace for other tools that read the file; whisp uses the key's
         #[arg(long)]
         namespace: Option<String>,
+        /// Replace another key, of which the file may have the only copy
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         connection: Connection,
     },
@@ -105,15 +109,24 @@ fn properties(connection: &Connection, namespace: Option<String>) -> [Property; 
 
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
-        Command::Set { namespace, connection } => set(&connection, namespace),
+        Command::Set { namespace, force, connection } => set(&connection, namespace, force),
         Command::Unset { namespace, connection } => unset(&connection, namespace.then(String::new)),
         Command::Get(get) => get.run(),
     }
 }
 
-fn set(connection: &Connection, namespace: Option<String>) -> Result<(), Error> {
+fn set(connection: &Connection, namespace: Option<String>, force: bool) -> Result<(), Error> {
     let mut file = Properties::load()?;
+    let is_replaceable = |key: &&str| *key == DEVELOPMENT_KEY || login::signed_in_key(&file).is_some();
+    let old_key = file.get("AUTH").filter(|key| !is_replaceable(key)).map(str::to_owned);
     let changes = store(&mut file, connection, namespace)?;
+    if old_key.is_some_and(|old| file.get("AUTH") != Some(&old)) && !force && !platform::is_wsk() {
+        return Err(Error::Usage(format!(
+            "{} has another key, which would be lost; replace it with --force, or keep both with `whisp context add NAME \
+             --apihost URL --auth KEY`",
+            file.path().unwrap_or(Path::new("The file")).display()
+        )));
+    }
     save(&file, connection, &changes)
 }
 
