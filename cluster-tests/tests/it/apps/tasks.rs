@@ -131,3 +131,16 @@ fn only_the_key_that_started_a_task_gets_its_exact_stdout() {
     let large = run(&user, &["--", "yes work$DB_USER | head -n 1200000"]);
     assert!(large.code == 0 && large.stdout == "workshop\n".repeat(1_200_000), "{}", large.stderr);
 }
+
+#[test]
+fn a_file_gets_only_the_stdout_of_the_last_attempt() {
+    let node = TestNode::start(program(), Options::default());
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    apps::deploy(&api, "shop", &shop("one", json!({})));
+    let failed = run(&user, &["--retries", "1", "--", "echo $__OW_ACTIVATION_ID; echo tried >&2; exit 3"]);
+    let tasks = user.json(&["app", "tasks", "shop"]);
+    let [last, first] = [0, 1].map(|index| tasks[index]["id"].as_str().unwrap());
+    assert_eq!((failed.code, failed.stdout.trim()), (3, last), "{failed:#?}");
+    assert_eq!(failed.stderr.matches("tried\n").count(), 2, "{failed:#?}");
+    assert_eq!(user.run(&["app", "attach", "shop", first]).stdout, failed.stdout);
+}

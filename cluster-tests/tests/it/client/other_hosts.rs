@@ -6,7 +6,9 @@ use std::{
     thread,
 };
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use cluster_tests::client_command::{ClientCommand, Finished};
+use serde_json::{Value, json};
 
 use super::{program, words};
 
@@ -108,4 +110,29 @@ fn refresh_prints_the_changed_bindings() {
         finished.stdout,
         "'n' refreshed successfully\ncreated bindings:\na\nupdated bindings:\ndeleted bindings:\nb\n"
     );
+}
+
+#[test]
+fn a_task_fails_if_its_stdout_may_be_masked_or_mixed() {
+    let id = "0".repeat(32);
+    let task = |state: &str, next: Option<&str>| {
+        json!({ "id": id, "app": "shop", "process": "run", "command": "", "version": "0.0.1", "subject": "s",
+            "state": state, "timeoutMs": 1, "start": 1, "nextAttempt": next })
+    };
+    let page = |task: Value, text: &str, masked: Option<bool>| {
+        let output = json!([{ "stream": "stdout", "data": STANDARD.encode(text) }]);
+        json!({ "done": task["state"] != "running", "task": task, "output": output, "offset": 1, "gap": false, "masked": masked })
+    };
+    let (running, succeeded) = (|text| page(task("running", None), text, None), || task("succeeded", None));
+    for (pages, code) in [
+        (vec![running("work*"), page(succeeded(), "** ticket", None)], 125),
+        (vec![page(succeeded(), "* a ** b", None)], 0),
+        (vec![page(succeeded(), "***", Some(false))], 0),
+        (vec![running("a"), page(task("failed", Some(&id)), "", None), page(succeeded(), "ab", Some(false))], 125),
+    ] {
+        let bodies = [json!(["guest"]), succeeded()].into_iter().chain(pages);
+        let responses: Vec<_> = bodies.map(|body| ("200 OK", &*body.to_string().leak())).collect();
+        let (finished, requests) = run(&format!("app attach shop {id}"), &responses);
+        assert_eq!((finished.code, requests.len()), (code, responses.len()), "{finished:?} {requests:?}");
+    }
 }

@@ -137,7 +137,10 @@ async fn output_document(call: &Call, id: ActivationId, read: OutputRead) -> Res
         TaskOutputChunk { stream: stream.to_owned(), data: STANDARD.encode(&chunk.bytes) }
     };
     let (output, done) = (page.chunks.iter().map(encode).collect(), progress != Progress::More);
-    let masked = progress == Progress::DoneMasked;
+    let masked = match progress {
+        Progress::More => None,
+        Progress::Done { is_masked } => is_masked,
+    };
     let document = TaskOutput { task, output, offset: page.offset, gap: page.has_gap, done, masked };
     serde_json::to_string(&document).map_err(respond::json_error)
 }

@@ -67,7 +67,7 @@ fn a_cancelled_task_stays_unfinished_and_keeps_its_output_during_its_grace() {
 fn retries_end_in_a_dead_letter_that_a_deployer_redrives_in_the_fixed_version() {
     let (node, api, user) = start("", &shop("broken", json!({})));
     let failed = run(&user, &["--retries", "1", "--", "echo $V; test $V = fixed || exit 3"]);
-    assert_eq!((failed.code, failed.stdout.as_str()), (3, "broken\nbroken\n"), "{failed:#?}");
+    assert_eq!((failed.code, failed.stdout.as_str()), (3, "broken\n"), "{failed:#?}");
     let letter = api.get("/dead-letters").expect(200)[0].take();
     assert_eq!((&letter["attempts"], &letter["payload"]["process"]), (&json!(2), &json!("run")));
 
@@ -202,6 +202,25 @@ fn any_node_passes_on_all_output_and_a_drain_names_and_awaits_a_task() {
     wait_for_state(&api, &id, "running");
     user.ok(&["app", "cancel", "shop", &id]);
     cluster.nodes[0].command(&["node", "drain", &name, "--wait"]);
+}
+
+#[test]
+fn the_exact_stdout_passes_between_nodes_only_for_its_key() {
+    let cluster = start_cluster();
+    let (api, user) = (cluster.nodes[0].api(), ClientCommand::new(&cluster.nodes[0]));
+    api.put("/secrets/DB_USER", &json!({ "value": "shop" })).expect(200);
+    let mut app = shop("one", json!({}));
+    annotate(&mut app, "whisp-secrets", json!(["DB_USER"]));
+    apps::deploy(&api, "shop", &app);
+
+    let dump = run(&user, &["--", "yes work$DB_USER | head -n 300000; echo as $DB_USER >&2; printf '***'"]);
+    assert_eq!((dump.code, dump.stderr.as_str()), (0, "as ***\n"));
+    assert!(dump.stdout == "workshop\n".repeat(300_000) + "***");
+    let task = newest(&api);
+    node_of(&cluster, &task);
+    let key = api.create_key("other", "deployer");
+    let other = user.run(&["app", "attach", "shop", task["id"].as_str().unwrap(), "--auth", &key]);
+    assert!(other.code == 125 && other.stdout == "work***\n".repeat(300_000) + "***", "{}", other.stderr);
 }
 
 #[test]

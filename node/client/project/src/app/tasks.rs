@@ -98,7 +98,8 @@ impl Run {
         if self.detach {
             return Ok(if is_json { terminal::json(&json!({ "id": id })) } else { terminal::line(&id.to_string()) }?);
         }
-        follow(&host, &name, id, is_json)?;
+        let streams = if self.retries > 0 { Destination::LastAttempt } else { Destination::Streams };
+        follow(&host, &name, id, if is_json { Destination::Log } else { streams })?;
         // The other end of a pipe may have been slow.
         refuse_input("the task has run without it")
     }
@@ -122,7 +123,8 @@ impl Attach {
     pub(super) fn run(self) -> Result<(), Error> {
         let (host, name) = locate(&self.target)?;
         check_task(&host, &name, self.task)?;
-        follow(&host, &name, self.task, self.target.connection.json)
+        let destination = if self.target.connection.json { Destination::Log } else { Destination::Streams };
+        follow(&host, &name, self.task, destination)
     }
 }
 
@@ -187,8 +189,8 @@ impl Cancel {
 }
 
 /// Prints the output of the task `id` and of its retries, and fails with the exit code of the last attempt. With
-/// `is_json`, the output goes to stderr and the last attempt to stdout.
-fn follow(host: &Host, name: &str, mut id: ActivationId, is_json: bool) -> Result<(), Error> {
+/// [`Destination::Log`], the output goes to stderr and the last attempt to stdout.
+fn follow(host: &Host, name: &str, mut id: ActivationId, destination: Destination) -> Result<(), Error> {
     // The id of the first attempt also leads to the later ones.
     let hint = format!("task {id} continues unless it has ended; {}", next_steps(name, id));
     let on_signal = hint.clone();
@@ -197,20 +199,27 @@ fn follow(host: &Host, name: &str, mut id: ActivationId, is_json: bool) -> Resul
         process::exit(INTERRUPTED)
     };
     on_stop(detach).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")))?;
+    let mut is_mixed = false;
     loop {
-        let mut follower =
-            Follower::new(&id.to_string(), if is_json { Destination::Log } else { Destination::Streams });
+        let mut follower = Follower::new(&id.to_string(), destination);
         let task = follower.until_end(host).map_err(|error| {
             error.report();
             terminal::warning(&hint);
             whisp_client::Error::Reported(NO_RESULT)
         })?;
         let Some(next) = task.next_attempt else {
-            if is_json {
+            if destination == Destination::Log {
                 terminal::json(&host.client.get(&route(host).join(&id.to_string()))?)?;
             }
-            return exit_like(&task, follower.is_inexact());
+            if is_mixed {
+                terminal::error(format_args!(
+                    "the output begins with that of a failed attempt; `whisp app attach {} {id}` prints only the last one's",
+                    quote(name)
+                ));
+            }
+            return exit_like(&task, is_mixed || follower.is_inexact());
         };
+        is_mixed |= follower.has_written();
         terminal::warning(format_args!("{} The task runs again as {next}.", task.error.as_deref().unwrap_or_default()));
         id = next;
     }

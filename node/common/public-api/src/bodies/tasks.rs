@@ -53,9 +53,9 @@ pub struct TaskSummary {
     /// Only the node knows it, once the task has ended.
     #[serde(skip)]
     pub output_bytes: u64,
-    /// Whether masking changed its stdout. It is known like `output_bytes`.
+    /// Whether masking changed its stdout. It is known like `output_bytes`, unless release 0.7 ran the task.
     #[serde(skip)]
-    pub is_stdout_masked: bool,
+    pub is_stdout_masked: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,9 +99,9 @@ pub struct TaskOutput {
     /// Whether output before this page is no longer available.
     pub gap: bool,
     pub done: bool,
-    /// On the last page, whether `***` has replaced something in the stdout that this reader got.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub masked: bool,
+    /// On the last page, whether `***` has replaced something in the stdout that this reader got. Release 0.7 does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub masked: Option<bool>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -88,13 +88,12 @@ impl Invoker {
         key: Option<&str>,
     ) -> Result<(OutputPage, Progress), ProposeError> {
         let (context, nothing) = (&self.0.context, OutputPage::empty(read.offset));
-        let with_progress = |page: OutputPage| match (task.ends_at(page.offset), task.is_stdout_masked) {
-            (false, _) => (page, Progress::More),
-            (true, false) => (page, Progress::Done),
-            (true, true) => (page, Progress::DoneMasked),
+        let with_progress = |page: OutputPage| {
+            let has_ended = task.ends_at(page.offset);
+            (page, if has_ended { Progress::Done { is_masked: task.is_stdout_masked } } else { Progress::More })
         };
         // The record has only the length of the masked view, so that it does not reveal that of a secret.
-        let is_end_unknown = key.is_some() && task.is_stdout_masked;
+        let is_end_unknown = key.is_some() && task.is_stdout_masked == Some(true);
         let Some(node) = task.node.filter(|_| is_end_unknown || !task.ends_at(read.offset)) else {
             return Ok(with_progress(nothing));
         };
@@ -111,7 +110,8 @@ impl Invoker {
         };
         Ok(match buffered {
             Some((page, true)) if is_end_unknown => {
-                let progress = if page.chunks.is_empty() { Progress::Done } else { Progress::More };
+                let progress =
+                    if page.chunks.is_empty() { Progress::Done { is_masked: Some(false) } } else { Progress::More };
                 (page, progress)
             }
             Some((page, _)) => with_progress(page),

@@ -76,9 +76,10 @@ pub struct OutputPage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
     More,
-    Done,
-    /// It is done, and masking has changed the stdout that it got.
-    DoneMasked,
+    Done {
+        /// Whether masking has changed the stdout that it got, if the record says.
+        is_masked: Option<bool>,
+    },
 }
 
 /// Cheap to clone.
@@ -350,12 +351,17 @@ impl OutputPage {
     /// What `record` has of an output of `written` bytes.
     pub(crate) fn of_record(record: &Activation, written: u64) -> Self {
         let mut page = Self { has_gap: record.logs.is_empty(), ..Self::empty(written) };
-        for line in &record.logs {
-            let Line { stream, mut text, .. } = Line::of_activation(line, "", record.activation_id);
+        let lines: Vec<Line> = record.logs.iter().map(|it| Line::of_activation(it, "", record.activation_id)).collect();
+        // Each stream may end without a line break, and such lines come last. The length tells how many there are.
+        let length: u64 = lines.iter().map(|line| line.text.len() as u64 + 1).sum();
+        let unended = length.checked_sub(written).filter(|count| *count <= 2);
+        page.has_gap |= unended.is_none();
+        let ended = lines.len().saturating_sub(unended.unwrap_or(0) as usize);
+        for (index, Line { stream, mut text, .. }) in lines.into_iter().enumerate() {
             let stream = if stream == "stdout" { OutputStream::Stdout } else { OutputStream::Stderr };
             // A record holds lines of text, so it does not have the bytes of other output.
             page.has_gap |= text == TRUNCATED || text.len() >= MAX_LINE || text.contains(char::REPLACEMENT_CHARACTER);
-            text.push('\n');
+            text.extend((index < ended).then_some('\n'));
             match page.chunks.last_mut().filter(|last| last.stream == stream) {
                 Some(last) => last.bytes.extend_from_slice(text.as_bytes()),
                 None => page.chunks.push(OutputChunk { stream, bytes: text.into_bytes() }),

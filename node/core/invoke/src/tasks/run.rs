@@ -223,9 +223,7 @@ impl TaskRun<'_> {
         let mut record = record::record(work, self.app, outcome.response(self.task), &times);
         record.annotations.set(annotation::NODE, context.groups.node().0);
         record.annotations.set(annotation::OUTPUT_BYTES, self.output.written());
-        if self.output.is_stdout_masked() {
-            record.annotations.set(MASKED, true);
-        }
+        record.annotations.set(MASKED, self.output.is_stdout_masked());
         if let Some(code) = outcome.exit_code() {
             record.annotations.set(annotation::EXIT_CODE, json!(code));
         }

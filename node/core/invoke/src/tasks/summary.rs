@@ -9,7 +9,7 @@ use protocol::{
 use serde::{Deserialize, de::DeserializeOwned};
 pub use whisp_public_api::bodies::tasks::{TaskState, TaskSummary};
 
-/// The annotation of a task in whose stdout a secret was replaced.
+/// The annotation that says whether a secret was replaced in a task's stdout.
 pub(super) const MASKED: &str = "stdoutMasked";
 
 pub(crate) fn state_of(record: &Activation) -> TaskState {
@@ -53,7 +53,7 @@ pub(crate) fn ended(record: &Activation) -> Option<TaskSummary> {
         next_attempt: annotated(record, NEXT_ATTEMPT),
         node: annotated(record, annotation::NODE).map(NodeId),
         output_bytes: annotated(record, annotation::OUTPUT_BYTES).unwrap_or(0),
-        is_stdout_masked: annotated(record, MASKED) == Some(true),
+        is_stdout_masked: annotated(record, MASKED),
     })
 }
 

@@ -1,7 +1,8 @@
 //! Prints the output of a task as it arrives.
 
 use std::{
-    io::{self, IsTerminal, Write, stderr, stdout},
+    fs::File,
+    io::{self, IsTerminal, Seek, Write, stderr, stdout},
     thread,
     time::{Duration, Instant},
 };
@@ -17,12 +18,16 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// An unfinished line of this size is printed without waiting for its end.
 const MAX_PARTIAL_LINE: usize = 16 << 10;
+/// The length of the `***` that replaces a secret.
+const MASK_LENGTH: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// Each stream goes to this program's own. A pipe or a file gets the exact bytes. The host leaves secrets in stdout
     /// for the key that started the task.
     Streams,
+    /// Like [`Self::Streams`], for a task with retries. A pipe or a file gets stdout at the end, unless a retry follows.
+    LastAttempt,
     /// Both go to stderr, as text.
     Log,
 }
@@ -36,6 +41,12 @@ pub(crate) struct Follower {
     /// Whether masking has changed what a pipe or a file got as stdout.
     is_altered: bool,
     has_explained_wait: bool,
+    /// How many `*` end the stdout so far, or [`MASK_LENGTH`] once it has had that many in a row.
+    stars: usize,
+    /// The stdout that waits for the end of the task.
+    held: Option<File>,
+    /// Whether a pipe or a file has got any stdout.
+    has_written: bool,
     stdout: Printer,
     stderr: Printer,
 }
@@ -43,7 +54,7 @@ pub(crate) struct Follower {
 impl Follower {
     pub fn new(id: &str, destination: Destination) -> Self {
         let stdout = match destination {
-            Destination::Streams => Printer::new(stdout(), destination),
+            Destination::Streams | Destination::LastAttempt => Printer::new(stdout(), destination),
             Destination::Log => Printer::new(stderr(), destination),
         };
         Self {
@@ -53,6 +64,9 @@ impl Follower {
             has_gap: false,
             is_altered: false,
             has_explained_wait: false,
+            stars: 0,
+            held: None,
+            has_written: false,
             stdout,
             stderr: Printer::new(stderr(), destination),
         }
@@ -62,9 +76,8 @@ impl Follower {
     /// It can be repeated after a failed request.
     pub fn poll(&mut self, host: &Host) -> Result<Option<TaskSummary>, Error> {
         let route = super::route(host).join(&self.id).join("output").query("offset", self.offset);
-        let page: TaskOutput = host.client.get_as(&route.query("exact", self.destination == Destination::Streams))?;
+        let page: TaskOutput = host.client.get_as(&route.query("exact", self.destination != Destination::Log))?;
         self.offset = page.offset;
-        self.is_altered = page.masked && !self.stdout.is_text;
         if page.gap && !std::mem::replace(&mut self.has_gap, true) {
             output::warning("some of the task's output is no longer available, so what is shown is incomplete");
         }
@@ -77,11 +90,17 @@ impl Follower {
             io::ErrorKind::BrokenPipe => Error::OutputClosed,
             _ => Error::Failed(format!("cannot print the task's output: {error}")),
         })?;
+        // Release 0.7 masks without saying so.
+        let is_masked = page.masked.unwrap_or(page.done && self.stars == MASK_LENGTH);
+        self.is_altered = is_masked && self.has_written;
         if self.is_altered && !self.has_gap {
-            output::error(
+            output::error(if page.masked.is_some() {
                 "the output is not exact, because `***` has replaced a secret in it; only the key that starts a task \
-                 with `whisp app run` gets the exact stdout, until a minute after its end",
-            );
+                 with `whisp app run` gets the exact stdout, until a minute after its end"
+            } else {
+                "the output may not be exact, because its `***` may have replaced a secret; an exact stdout needs \
+                 Whisp 0.8 on every node, and `whisp cluster finalize`"
+            });
         }
         Ok(page.done.then_some(page.task))
     }
@@ -111,16 +130,49 @@ impl Follower {
         self.has_gap || self.is_altered
     }
 
+    /// Whether a pipe or a file has got any stdout.
+    pub(super) fn has_written(&self) -> bool {
+        self.has_written
+    }
+
     fn print(&mut self, page: &TaskOutput) -> io::Result<()> {
+        let is_last_attempt = page.task.next_attempt.is_none();
         for chunk in &page.output {
-            let printer = if chunk.stream == "stdout" { &mut self.stdout } else { &mut self.stderr };
-            printer.write(&STANDARD.decode(&chunk.data).map_err(io::Error::other)?)?;
+            let bytes = STANDARD.decode(&chunk.data).map_err(io::Error::other)?;
+            if chunk.stream != "stdout" {
+                self.stderr.write(&bytes)?;
+            } else if self.stdout.is_text {
+                self.stdout.write(&bytes)?;
+            } else if is_last_attempt {
+                self.write_data(&bytes)?;
+            }
+        }
+        if let Some(mut held) = self.held.take_if(|_| page.done).filter(|_| is_last_attempt) {
+            held.rewind()?;
+            io::copy(&mut held, &mut self.stdout.writer)?;
+            self.stdout.writer.flush()?;
+            self.has_written = true;
         }
         if page.done {
             self.stdout.finish()?;
             self.stderr.finish()?;
         }
         Ok(())
+    }
+
+    /// Passes on stdout that is meant for a pipe or a file.
+    fn write_data(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stars = bytes.iter().fold(self.stars, |stars, byte| match (stars, byte) {
+            (MASK_LENGTH, _) => stars,
+            (_, b'*') => stars + 1,
+            _ => 0,
+        });
+        if self.destination == Destination::LastAttempt {
+            let held = self.held.take().map_or_else(tempfile::tempfile, Ok)?;
+            return self.held.insert(held).write_all(bytes);
+        }
+        self.has_written = true;
+        self.stdout.write(bytes)
     }
 }
 

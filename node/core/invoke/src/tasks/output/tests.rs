@@ -62,13 +62,17 @@ fn a_record_has_the_last_lines_and_says_if_they_are_not_the_whole_output() {
     output.write(Stream::Stderr, b"err\n");
     output.write(Stream::Stdout, b"wo\nlast");
     let whole = recorded(&output, 1000);
-    assert_eq!(bytes_of(&whole, OutputStream::Stdout), b"one\n\n  t: wo\nlast\n");
+    assert_eq!(bytes_of(&whole, OutputStream::Stdout), b"one\n\n  t: wo\nlast");
     assert_eq!(bytes_of(&whole, OutputStream::Stderr), b"err\n");
     assert!(!whole.has_gap);
 
     let cut = recorded(&output, 50);
     assert_eq!(bytes_of(&cut, OutputStream::Stdout), b"last\n");
     assert!(cut.has_gap);
+    output.write(Stream::Stderr, b"50%");
+    let unended = recorded(&output, 1000);
+    assert!(bytes_of(&unended, OutputStream::Stdout).ends_with(b"last") && !unended.has_gap);
+    assert_eq!(bytes_of(&unended, OutputStream::Stderr), b"err\n50%");
     output.write(Stream::Stdout, b"\xff");
     assert!(recorded(&output, 1000).has_gap);
 }
