@@ -6,5 +6,3 @@ project:
         price:
           function: price.js
           runtime: nodejs:default
-          annotations:
-            keep-versions: 5

@@ -25,7 +25,8 @@ struct ScheduleController {
 
 pub(crate) async fn run(groups: Groups, feeds: Feeds, invoker: Invoker, stopped: CancellationToken) {
     let changed = groups.changed_keys(|key| match key {
-        MetaKey::Document(Table::APP_ROLLOUTS | Table::ACTION_HISTORIES, app) => FullyQualifiedName::parse(app).ok(),
+        // An app's rollouts are written with every change of its history, and a function has none.
+        MetaKey::Document(Table::APP_ROLLOUTS, app) => FullyQualifiedName::parse(app).ok(),
         MetaKey::Document(Table::FEEDS, feed) => FullyQualifiedName::parse(app_of(feed)?).ok(),
         _ => None,
     });

@@ -8,14 +8,14 @@ use super::ConfigError;
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Versions {
-    /// Earlier versions to keep of an action without the annotation `keep-versions`. 0, the default, keeps none:
-    /// earlier versions retain secrets and slow down updates. Apps then have a default of their own.
-    pub keep: u8,
+    /// Earlier versions to keep of an action without the annotation `keep-versions`. Unset, every action has a
+    /// default history. With 0, only apps and the functions of `whisp deploy` have one.
+    pub keep: Option<u8>,
 }
 
 impl Versions {
     pub(super) fn checked(self) -> Result<Self, ConfigError> {
-        if self.keep > MAX_KEPT {
+        if self.keep > Some(MAX_KEPT) {
             return Err(ConfigError::invalid("versions.keep", format!("must be at most {MAX_KEPT}")));
         }
         Ok(self)

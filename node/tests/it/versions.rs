@@ -46,9 +46,25 @@ fn run(user: &Client, name: &str, query: &str) -> Value {
 }
 
 #[test]
-fn history_is_off_until_the_action_turns_it_on() {
+fn every_action_keeps_ten_versions_and_rollbacks_push_none_out() {
+    let user = user("it-versions-default");
+    for n in 1..=12 {
+        user.action("a", &returning(&n.to_string()));
+    }
+    let numbers = |numbers: &[u32]| Value::from_iter(numbers.iter().map(|n| format!("0.0.{n}")));
+    assert_eq!(history(&user, "a", "version"), numbers(&[12, 11, 10, 9, 8, 7, 6, 5, 4, 3, 2]));
+    for expected in ["11", "12", "11"] {
+        user.post("versions/a", &json!({})).ok();
+        assert_eq!(run(&user, "a", ""), expected);
+    }
+    assert_eq!(history(&user, "a", "version"), numbers(&[15, 14, 11, 10, 9, 8, 7, 6, 5, 4, 3, 2]));
+    assert_eq!(run(&user, "a", "&version=0.0.14"), "12");
+}
+
+#[test]
+fn history_stays_off_until_the_action_turns_it_on_again() {
     let user = user("it-versions-off");
-    user.action("a", &returning("one"));
+    user.action("a", &annotated(returning("one"), &json!({"keep-versions": 0})));
     user.action("a", &returning("two"));
     assert_eq!((history(&user, "a", "version"), history(&user, "a", "keepVersions")), (json!(["0.0.2"]), json!([0])));
     for (answer, status) in [

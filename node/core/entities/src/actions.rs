@@ -32,8 +32,8 @@ use whisp_public_api::settings::retry;
 
 pub(super) use self::apps::check_app;
 pub use self::put::PutAction;
+pub(super) use self::put::{ENTRY_FOR_DATA, PlannedCode, check_kind_allowed, plan_write};
 use self::put::{Planned, PutWithOutput, Replaced};
-pub(super) use self::put::{PlannedCode, check_kind_allowed, plan_write};
 use super::{
     CachedSource, DiskUse, Entities, EntityError, Source,
     lists::Page,
@@ -180,7 +180,7 @@ impl Entities {
         let canary = delivery.canary_weight();
         // Read and plan small requests on this thread, which saves two thread wakeups.
         let cached = if put.is_brief() && parts.code.is_none() && canary.is_none() {
-            self.read_replaced(&CachedSource(&self.0.meta), &name).ok().filter(|replaced| !replaced.is_app())
+            self.read_replaced(&CachedSource(&self.0.meta), &name).ok().filter(|replaced| replaced.is_at_hand(self))
         } else {
             None
         };

@@ -202,6 +202,15 @@ pub(super) mod tests {
 
     /// Those of a node without peers. `voters`: who it is told they are; else itself.
     pub(crate) async fn entities(dir: &Path, voters: Option<Arc<dyn Voters>>) -> (Entities, Groups) {
+        entities_with(dir, voters, Some(1)).await
+    }
+
+    /// `keep` is the setting `versions.keep`.
+    pub(crate) async fn entities_with(
+        dir: &Path,
+        voters: Option<Arc<dyn Voters>>,
+        keep: Option<u8>,
+    ) -> (Entities, Groups) {
         let store = Store::open(&dir.join("store"), Options::default()).expect("a fresh store");
         let caches = Arc::new(EntityCaches::default());
         let timers = GroupTimers { meta: Timers::META, shards: Timers::SHARD };
@@ -226,7 +235,7 @@ pub(super) mod tests {
             blobs,
             keyring,
             data_key: None,
-            kept_versions: 1.into(),
+            kept_versions: keep.into(),
         };
         (Entities::open(setup), groups)
     }

@@ -29,7 +29,7 @@ impl Entities {
             blobs,
             keyring: keyring.into(),
             data_key: None,
-            kept_versions: 0.into(),
+            kept_versions: None.into(),
         })
     }
 }

@@ -5,6 +5,7 @@
 //! - `actions`, `packages`, `triggers`, `rules`: operations on a collection. Each write is one conditional transaction
 //!   (`transactions`), to which a client can add a `precondition`.
 //! - `versions`: earlier versions of actions, rollback and canaries.
+//! - `last_deployments`: what each project's last deployment has replaced.
 //! - `holds`: the versions that maps retain.
 //! - `rollouts`: how a version of an app enters service.
 //! - `sequences`, `references`: validation of the names by which entities refer to each other.
@@ -100,8 +101,12 @@ pub use whisp_public_api::settings::retry as retry_policy;
 use whisp_transport::liveness::Members;
 
 use self::{
-    encryption::Keyring, limits::LimitsCache, resolve::ActionCache, rule_ordering::RuleOrderingCache,
-    stored_kinds::StoredKinds, versions::PinnedCache,
+    encryption::Keyring,
+    limits::LimitsCache,
+    resolve::ActionCache,
+    rule_ordering::RuleOrderingCache,
+    stored_kinds::StoredKinds,
+    versions::{FactsCache, PinnedCache},
 };
 #[doc(hidden)]
 pub use self::{limits::check_action_limits, sequences::component_missing};
@@ -115,6 +120,7 @@ const MAX_REMOVAL_ON_FULL_DISK: u64 = 128 << 10;
 pub struct EntityCaches {
     actions: ActionCache,
     pinned: PinnedCache,
+    version_facts: FactsCache,
     limits: LimitsCache,
     rule_ordering: RuleOrderingCache,
     used_bytes: quotas::UsedBytesCache,
@@ -196,7 +202,7 @@ struct Inner {
     blobs: SharedBlobs,
     keyring: LiveSetting<Keyring>,
     data_key: Option<DataKey>,
-    kept_versions: LiveSetting<u8>,
+    kept_versions: LiveSetting<Option<u8>>,
     members: Members,
     quota_locks: quotas::WriteLocks,
     /// Taken before the quota's lock.
@@ -219,8 +225,8 @@ pub struct Setup {
     pub keyring: LiveSetting<Keyring>,
     /// Encrypts secrets. Without it, none can be set.
     pub data_key: Option<DataKey>,
-    /// The default of the annotation `keep-versions`.
-    pub kept_versions: LiveSetting<u8>,
+    /// The setting `versions.keep`.
+    pub kept_versions: LiveSetting<Option<u8>>,
 }
 
 impl Entities {

@@ -39,6 +39,10 @@ pub async fn get(groups: &Groups, namespace: &EntityName) -> Result<(Quota, Used
     .await
 }
 
+pub(crate) fn limits_bytes(source: &impl Source, namespace: &EntityName) -> Result<bool, EntityError> {
+    Ok(read(source, namespace)?.is_some_and(|(_, quota)| quota.bytes.is_some()))
+}
+
 /// The bytes that `namespace` may still add, if it has such a quota. Blocks on the store.
 pub(crate) fn free_bytes(entities: &Entities, namespace: &EntityName) -> Result<Option<u64>, EntityError> {
     let meta = &entities.0.meta;

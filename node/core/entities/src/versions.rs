@@ -1,7 +1,8 @@
 //! Earlier versions of actions. [`protocol::entity::history`] describes how they are stored.
 //!
 //! - `index`: edits of an action's history, as part of a transaction.
-//! - `history`: listing and deleting versions; `retention`, `default_history`: how many are kept.
+//! - `history`: listing and deleting versions; `retention`: how many are kept.
+//! - `default_history`, `upkeep`, `facts`: the bounds of a history that nobody has configured.
 //! - `rollback`, `canary`: the operations that return an earlier version to service, and `checks` for both.
 //! - `rollout`: ends the canary of an app's version that a client has had probed. [`crate::rollouts`] need no client.
 //! - `lookup`: which version an activation runs.
@@ -13,12 +14,14 @@ mod assets;
 mod canary;
 mod checks;
 pub(crate) mod default_history;
+mod facts;
 mod history;
 mod index;
 mod lookup;
 mod retention;
 mod rollback;
 mod rollout;
+mod upkeep;
 
 use std::{fmt, str::FromStr};
 
@@ -40,8 +43,11 @@ pub use self::{
 };
 pub(super) use self::{
     canary::{stable_version, visit_stable_versions},
+    facts::FactsCache,
     index::{HistoryEdit, archived, read_copy},
     lookup::{PinnedCache, Role, read_live},
+    retention::Retention,
+    upkeep::Upkeep,
 };
 use super::{DiskUse, Entities, EntityError, resolve::stored_action, transactions::unchanged};
 pub use whisp_public_api::settings::MAX_KEPT_VERSIONS as MAX_KEPT;
@@ -136,6 +142,13 @@ impl Versions {
             .ok_or_else(|| with_history_hint(EntityError::conflict("The action has no earlier version."), self.keep))
     }
 
+    /// Lets no version expire, for a change that adds none.
+    pub fn keep_all(&mut self) {
+        if self.keep > 0 {
+            self.keep = self.keep.max(self.edit.history.versions.len() as u8);
+        }
+    }
+
     /// The transaction that stores the edited history, if the action is unchanged.
     pub fn into_txn(self) -> MetaTxn {
         let mut txn = self.edit.into_txn_for(&self.current, self.keep);
@@ -164,7 +177,7 @@ impl Entities {
         index::consistently(&self.0.meta, name, |mut edit| {
             let (revision, current, _) = stored_action(&self.0.meta, name)?;
             edit.log = self.rollout_log(&self.0.meta, &current)?;
-            let (id, keep) = (VersionId { revision, version: current.version }, self.kept_versions(&current));
+            let (id, keep) = (VersionId { revision, version: current.version }, Retention::of(self, &current).count());
             read(Versions { id, current, edit, keep })
         })
     }

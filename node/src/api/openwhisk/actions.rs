@@ -31,7 +31,7 @@ use crate::api::{
         extract::{Call, Paging},
         large,
         respond::{self, WithPurged, json_error},
-        visible,
+        roles, visible,
     },
     whisp::{builds, versions},
 };
@@ -81,7 +81,11 @@ fn summary(entity: &Entity) -> serde_json::Result<Option<String>> {
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     let with_code = call.query.boolean("code", true);
     let entities = &call.state.entities;
-    let resolved = entities.resolve_version(&call.caller.namespace, &name, versions::pinned_version(call)?).await;
+    let pin = versions::pinned_version(call)?;
+    let resolved = entities.resolve_version(&call.caller.namespace, &name, pin).await;
+    if let (Some(_), Ok(pinned)) = (pin, &resolved) {
+        roles::check_pinned(call, &name, pinned).await?;
+    }
     if resolved.is_err() && with_code.is_err() {
         call.may_read(&name, &resolved).await?;
     }

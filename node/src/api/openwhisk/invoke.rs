@@ -64,6 +64,9 @@ pub(crate) async fn invoke_when(
     let entities = &call.state.entities;
     let pin = crate::api::whisp::versions::pinned_version(call)?;
     let resolved = entities.resolve_version(&call.caller.namespace, &name, pin).await.map(ResolvedAction::routed);
+    if let (Some(_), Ok(pinned)) = (pin, &resolved) {
+        Box::pin(crate::api::request::roles::check_pinned(call, &name, pinned)).await?;
+    }
     // A repeat is answered even if its package is gone, so a request with a key is checked after the key.
     if !KeyedRequest::has_key(call) {
         call.may_read(&name, &resolved).await?;

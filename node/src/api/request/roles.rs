@@ -1,7 +1,10 @@
 //! Refuses a key whose role is too low.
 
 use protocol::{ErrorCode, FullyQualifiedName, annotations};
-use whisp_entities::auth::{Access, Role};
+use whisp_entities::{
+    auth::{Access, Role},
+    resolved::ResolvedAction,
+};
 use whisp_public_api::routes::RouteTable;
 
 use super::{error::ApiError, extract::Call};
@@ -36,6 +39,31 @@ pub(crate) fn check_action(call: &Call, action: &protocol::entity::Action) -> Re
         return require(&call.access, Role::Deployer);
     }
     Ok(())
+}
+
+/// For a request that has chosen the version `pinned` of `name`.
+///
+/// # Errors
+/// 403 if only a deployer may choose that version.
+pub(crate) async fn check_pinned(
+    call: &Call,
+    name: &FullyQualifiedName,
+    pinned: &ResolvedAction,
+) -> Result<(), ApiError> {
+    let entities = &call.state.entities;
+    if call.access.role >= Role::Deployer
+        || entities.resolve(&call.caller.namespace, name).await?.offers_to_every_role(pinned, entities)
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "Version {} is out of service, so it needs the role '{}', but the key has the role '{}'. The annotation \
+         'keep-versions' opens an action's earlier versions to all roles.",
+        pinned.action.version,
+        Role::Deployer,
+        call.access.role
+    );
+    Err(ApiError::new(ErrorCode::Forbidden, text))
 }
 
 /// The refusal of [`check_action`], if `name` is a feed action. It names a higher role than an invocation's own.

@@ -85,7 +85,12 @@ pub(super) const LIVE: &[AdoptableKey] = &[
     field!("usage.price_per_gb_second", prices.per_gb_second),
     field!("usage.price_per_million_activations", prices.per_million_activations),
     field!("usage.currency", prices.currency),
-    field!("versions.keep", versions.keep),
+    // A file that sets 0 declares it, although an unset key has the same text.
+    AdoptableKey {
+        name: "versions.keep",
+        get: |config| config.versions.keep.unwrap_or_default().show(),
+        set: |config, text| u8::read(text).map(|count| config.versions.keep = Some(count)),
+    },
     AdoptableKey {
         name: "dead_letters.max_size",
         get: |config| ByteSize(config.dead_letters.bytes).show(),

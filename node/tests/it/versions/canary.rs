@@ -64,7 +64,7 @@ fn a_canary_is_set_replaced_promoted_and_aborted() {
 #[test]
 fn a_canary_without_history_keeps_its_stable_version_until_it_ends() {
     let user = user("it-canary-no-history");
-    user.action("a", &returning("stable"));
+    user.action("a", &annotated(returning("stable"), &json!({"keep-versions": 0})));
     for (decision, label, left) in [("abort", "stable", "0.0.3"), ("promote", "candidate", "0.0.4")] {
         user.put("actions/a?overwrite=true&canary=0", &returning("candidate")).ok();
         assert_eq!((run(&user, "a", ""), history(&user, "a", "stable")), (json!("stable"), json!([false, true])));

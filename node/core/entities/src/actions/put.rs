@@ -29,11 +29,11 @@ use crate::{
     rollouts::{self, Delivery, Operation, Provenance},
     transactions::unchanged,
     uploads::versions::plan_files,
-    versions::HistoryEdit,
+    versions::{HistoryEdit, Upkeep},
 };
 
 /// Bytes of a Raft entry available for an action and its code, after overhead.
-const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
+pub(crate) const ENTRY_FOR_DATA: usize = MAX_ENTRY - (16 << 10);
 
 /// A `PUT` up to this size is planned on the calling thread.
 const BRIEF: u64 = 64 << 10;
@@ -69,6 +69,12 @@ pub(super) struct Replaced {
 impl Replaced {
     pub fn is_app(&self) -> bool {
         self.known.as_ref().is_some_and(|(_, action)| rollouts::is_app(action))
+    }
+
+    /// Whether its replacement can be planned without the disk.
+    pub fn is_at_hand(&self, entities: &Entities) -> bool {
+        let stored = self.known.as_ref().zip(self.history.as_ref());
+        !self.is_app() && stored.is_none_or(|((_, action), edit)| Upkeep::is_at_hand(entities, action, &edit.history))
     }
 
     pub fn check_no_rollout(&self) -> Result<(), EntityError> {

@@ -20,7 +20,12 @@ use tokio::sync::OwnedMutexGuard;
 use whisp_admin_api::Quota;
 
 use super::{Footprint, Tally, measure, read, workers};
-use crate::{CachedSource, Entities, EntityError, Source, uploads, versions::default_history::ExpendableVersions};
+use crate::{
+    CachedSource, Entities, EntityError, Source,
+    transactions::lost_race,
+    uploads,
+    versions::default_history::{ExpendableVersions, keeps_expendable_versions},
+};
 
 /// Queues the writes of each namespace on this node.
 #[derive(Default)]
@@ -111,7 +116,9 @@ fn make_room(
         ops.extend_from_slice(&txn.ops);
         check(entities, namespace, quota, &MetaTxn { conditions: Vec::new(), ops }).is_ok()
     };
-    ExpendableVersions::read(entities, namespace, written_entity(txn).as_ref())?.plan(is_enough).ok_or(refusal)
+    let deletions = ExpendableVersions::read(entities, namespace, written_entity(txn).as_ref())?.plan(is_enough);
+    // An update keeps such versions only if it saw room for them. Another write has taken that, so it must plan again.
+    deletions.ok_or_else(|| if keeps_expendable_versions(entities, txn) { lost_race() } else { refusal })
 }
 
 fn check(entities: &Entities, namespace: &EntityName, quota: Quota, txn: &MetaTxn) -> Result<(), EntityError> {

@@ -8,10 +8,13 @@ use protocol::{
     FullyQualifiedName,
     built::BuildRecord,
     codec,
-    entity::Entity,
+    entity::{Action, Entity},
     large_file::{ChunkHash, UnusedUploads, chunks_of},
     toolchain::PinnedToolchain,
 };
+
+/// What [`Entity`] adds to the encoding of an action.
+const ENTITY_TAG_BYTES: u64 = 4;
 
 /// What one version of an entity stores.
 #[derive(Debug, Clone)]
@@ -32,18 +35,26 @@ struct Archive {
 impl Footprint {
     /// A corrupt entity counts without code, and is reported when it is used.
     pub fn of(entity: &[u8]) -> Self {
-        let mut archives = Vec::new();
-        if let Ok(Entity::Action(action)) = codec::decode(entity) {
-            let archive = |sha256, bytes| Archive { action: Some(action.fqn()), sha256, bytes };
-            let layer =
-                BuildRecord::of(&action).and_then(|record| record.layer).filter(|layer| layer.chunks.is_empty());
-            archives.extend(action.exec.code().map(|code| archive(hex::encode(code.sha256), code.size)));
-            archives.extend(layer.map(|layer| archive(layer.sha256, layer.size)));
-            let toolchains = BuildRecord::of(&action).unwrap_or_default().toolchains;
-            archives.extend(toolchains.iter().filter(|pin| !pin.programs.is_empty()).map(Archive::programs));
-            archives.extend(chunks_of(&action).into_iter().map(Archive::chunk));
-        }
-        Self { own_bytes: entity.len() as u64, archives: archives.into() }
+        let archives = match codec::decode(entity) {
+            Ok(Entity::Action(action)) => Archive::all_of(&action),
+            _ => Arc::default(),
+        };
+        Self { own_bytes: entity.len() as u64, archives }
+    }
+
+    /// The same as [`Self::of`] its stored entity.
+    pub fn of_action(action: &Action) -> Self {
+        Self { own_bytes: codec::encoded_len(action) + ENTITY_TAG_BYTES, archives: Archive::all_of(action) }
+    }
+
+    /// What it takes if it shares nothing.
+    pub fn bytes(&self) -> u64 {
+        self.own_bytes + self.archives.iter().map(|archive| archive.bytes).sum::<u64>()
+    }
+
+    /// Roughly the memory that it takes.
+    pub fn weight(&self) -> usize {
+        (self.archives.len() + 1) * 2 * size_of::<Archive>()
     }
 
     pub fn of_uploads(document: &[u8]) -> Self {
@@ -58,6 +69,15 @@ impl Footprint {
 }
 
 impl Archive {
+    fn all_of(action: &Action) -> Arc<[Self]> {
+        let archive = |sha256, bytes| Self { action: Some(action.fqn()), sha256, bytes };
+        let BuildRecord { layer, toolchains, .. } = BuildRecord::of(action).unwrap_or_default();
+        let code = action.exec.code().map(|code| archive(hex::encode(code.sha256), code.size));
+        let layer = layer.filter(|layer| layer.chunks.is_empty()).map(|layer| archive(layer.sha256, layer.size));
+        let programs = toolchains.iter().filter(|pin| !pin.programs.is_empty()).map(Self::programs);
+        code.into_iter().chain(layer).chain(programs).chain(chunks_of(action).into_iter().map(Self::chunk)).collect()
+    }
+
     /// Two sets count in full even if they share packages, because nodes unpack each.
     fn programs(pin: &PinnedToolchain) -> Self {
         let hashes: String = pin.packages.iter().map(|package| package.sha256.as_str()).collect();

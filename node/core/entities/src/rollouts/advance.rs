@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     DiskUse, Entities, EntityError, Source, ingress, uploads,
-    versions::{Versions, archived},
+    versions::{Retention, Versions, archived},
 };
 
 /// The failed first deployments of a namespace whose outcome is kept, although their apps are gone.
@@ -101,8 +101,9 @@ impl Entities {
             return Ok(txn);
         };
         let (action, _) = archived(&self.0.meta, &name, stable)?;
-        versions.keep = self.kept_versions(&action);
+        versions.keep = Retention::of(self, &action).count();
         versions.edit.delete(stable);
+        versions.keep_all();
         let mut txn = versions.into_txn();
         txn.ops.insert(0, MetaOp::Reinstate { action: name, revision: stable.revision, updated_ms: action.updated_ms });
         Ok(txn)
@@ -149,6 +150,13 @@ fn plan_promotion(mut versions: Versions, rollout: &Rollout) -> MetaTxn {
             let is_copy = matches!(rollout.operation, Operation::Restart | Operation::Rollback);
             if is_copy && rollout.source == Some(canary.stable.version) {
                 versions.edit.delete(canary.stable);
+                versions.keep_all();
+            } else if is_copy {
+                // Clients may reuse a version number, which then does not tell the source.
+                let mut sources = versions.edit.history.versions.iter().filter(|id| Some(id.version) == rollout.source);
+                if let (Some(&source), None) = (sources.next(), sources.next()) {
+                    versions.edit.restore(source);
+                }
             }
         }
         (None, _) => {}

@@ -6,6 +6,7 @@ use protocol::{
     FullyQualifiedName, RawJson,
     annotations::SECRETS,
     app::{App, Form},
+    deployment::DeploymentStamp,
     entity::Action,
 };
 use serde_json::json;
@@ -37,11 +38,11 @@ impl Entities {
         self.check_rollouts_level()?;
         let actor = current_actor();
         let delivery = Delivery::Rollout(RolloutRequest { id, ..RolloutRequest::default() });
-        self.write_versions(name.clone(), DiskUse::Grows, move |entities, versions| {
+        self.write_versions(name.clone(), DiskUse::Grows, move |entities, mut versions| {
             let not_an_app = || EntityError::bad_request(format!("The action '{name}' is not an app."));
             let app = App::of(&versions.current).ok().flatten().ok_or_else(not_an_app)?;
             let (source, code) = match &change {
-                AppChange::Rollback(request) => entities.rollback_target(&versions, *request)?,
+                AppChange::Rollback(request) => entities.rollback_target(&mut versions, *request)?,
                 _ if versions.edit.has_canary() => {
                     versions.check_released()?;
                     return Err(EntityError::conflict(
@@ -72,6 +73,7 @@ impl Entities {
             ));
         }
         change_variables(change, &mut action).map_err(EntityError::bad_request)?;
+        DeploymentStamp::remove_from(&mut action.annotations);
         self.check_named_secrets(&action)?;
         // The limits apply to all variables together, including those that are stored encrypted.
         let mut plain = action.clone();

@@ -16,7 +16,7 @@ use whisp_base::clock;
 use whisp_public_api::bodies::versions::CanaryStatus;
 
 use super::{
-    HistoryEdit, Selector, Versions,
+    HistoryEdit, Retention, Selector, Upkeep, Versions,
     checks::Access,
     index::{archived, consistently},
     rollback::RolledBack,
@@ -168,8 +168,8 @@ impl Entities {
                 edit.history.canary = Some(Canary { stable, weight, started_ms: new.updated_ms });
             }
         }
-        self.fit_default_history(&mut edit, replaced, current, new)?;
-        Ok(edit.into_txn_for(new, self.kept_versions(new)))
+        Upkeep { entities: self, replaced, current, new }.run(&mut edit)?;
+        Ok(edit.into_txn_for(new, Retention::of(self, new).count()))
     }
 
     /// Checks that no version which gets invocations at `weight` is a cyclic or overlong sequence. Its components may

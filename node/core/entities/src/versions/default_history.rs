@@ -1,31 +1,27 @@
-//! The history that nobody has configured: that of apps, and of the functions that `whisp deploy` has written.
+//! The history that nobody has configured, and how it makes room for the other writes of its namespace.
 
 use std::ops::ControlFlow;
 
 use protocol::{
-    EntityName, FullyQualifiedName,
-    command::{MetaOp, MetaTxn},
+    EntityName, FullyQualifiedName, codec,
+    command::{MetaKey, MetaOp, MetaTxn},
     document::Table,
     entity::{
-        Action,
-        history::{VersionId, archive_keys},
+        Action, Entity,
+        history::{History, VersionId, archive_keys},
     },
     large_file::chunks_of,
 };
 use serde_json::{Map, Value};
 
-use super::Versions;
+use super::{Retention, Versions};
 use crate::{Entities, EntityError, rollouts::is_app};
 
-/// The annotation of `whisp deploy`, and its member that asks for history.
+/// The annotation of `whisp deploy`, and its member that asks for history where other functions have none.
 const MARKER: &str = protocol::deployment::ANNOTATION;
 const HISTORY: &str = "history";
 
-pub(super) fn applies_to(action: &Action) -> bool {
-    is_app(action) || is_marked(action)
-}
-
-fn is_marked(action: &Action) -> bool {
+pub(super) fn is_marked(action: &Action) -> bool {
     marker(action).is_some_and(|marker| marker.get(HISTORY) == Some(&Value::Bool(true)))
 }
 
@@ -66,18 +62,14 @@ impl ExpendableVersions {
                 read => read?,
             };
             let action = &function.current;
-            let yields = if is_app(action) {
-                // An upload precedes the update that would trim its app's history, and names no app.
-                written.is_none() && !chunks_of(action).is_empty() && function.edit.check_no_rollout().is_ok()
-            } else {
-                is_marked(action)
-            };
-            if !yields || entities.requested_versions(action).is_some() {
+            // An upload precedes the update that would trim its app's history, and names no app.
+            let yields = !is_app(action)
+                || written.is_none() && !chunks_of(action).is_empty() && function.edit.check_no_rollout().is_ok();
+            if !yields || matches!(Retention::of(entities, action), Retention::Requested(_)) {
                 continue;
             }
-            let (history, index) = (&function.edit.history, expendable.functions.len());
-            let unused = history.versions.iter().filter(|id| history.canary.is_none_or(|canary| canary.stable != **id));
-            expendable.versions.extend(unused.map(|id| (*id, index)));
+            let index = expendable.functions.len();
+            expendable.versions.extend(function.edit.expendable().into_iter().map(|id| (id, index)));
             expendable.functions.push(function);
         }
         expendable.versions.sort_by_key(|(id, _)| id.revision);
@@ -106,6 +98,24 @@ impl ExpendableVersions {
             .map(MetaOp::Delete)
             .collect()
     }
+}
+
+/// Whether `txn` updates a function, and leaves it earlier versions that it would give up for a quota.
+pub(crate) fn keeps_expendable_versions(entities: &Entities, txn: &MetaTxn) -> bool {
+    let is_function = |op: &MetaOp| match op {
+        MetaOp::Put { key: MetaKey::Entity(_), value, .. } => matches!(
+            codec::decode(value),
+            Ok(Entity::Action(action)) if !is_app(&action) && Retention::of(entities, &action) == Retention::Default
+        ),
+        _ => false,
+    };
+    let keeps_versions = |op: &MetaOp| match op {
+        MetaOp::Put { key: MetaKey::Document(Table::ACTION_HISTORIES, _), value, .. } => {
+            codec::decode::<History>(value).is_ok_and(|it| it.versions.len() > usize::from(it.canary.is_some()))
+        }
+        _ => false,
+    };
+    txn.ops.iter().any(is_function) && txn.ops.iter().any(keeps_versions)
 }
 
 fn actions_with_history(entities: &Entities, namespace: &EntityName) -> Result<Vec<FullyQualifiedName>, EntityError> {

@@ -35,6 +35,10 @@ pub(crate) struct HistoryEdit {
     replaced: Option<VersionId>,
     /// Versions to delete in addition to those beyond the retention limit.
     deleted: Vec<VersionId>,
+    /// Earlier versions whose entity the transaction replaces.
+    rewritten: Vec<(VersionId, Action)>,
+    /// The version that a rollback copies.
+    restored: Option<VersionId>,
 }
 
 impl HistoryEdit {
@@ -51,6 +55,8 @@ impl HistoryEdit {
             read_at: stored.map(|stored| stored.revision),
             replaced: None,
             deleted: Vec::new(),
+            rewritten: Vec::new(),
+            restored: None,
         })
     }
 
@@ -92,7 +98,7 @@ impl HistoryEdit {
     }
 
     /// The stable version is in service, so it is the last to expire and the default of a rollback.
-    fn sort_stable_first(&mut self) {
+    pub(super) fn sort_stable_first(&mut self) {
         if let Some(canary) = self.history.canary {
             self.history.versions.sort_by_key(|id| *id != canary.stable);
         }
@@ -101,6 +107,25 @@ impl HistoryEdit {
     pub(crate) fn delete(&mut self, version: VersionId) {
         self.history.versions.retain(|id| *id != version);
         self.deleted.push(version);
+    }
+
+    /// The earlier versions that are not in service, newest first.
+    pub(super) fn expendable(&self) -> Vec<VersionId> {
+        let stable = self.history.canary.map(|canary| canary.stable);
+        self.history.versions.iter().copied().filter(|id| Some(*id) != stable).collect()
+    }
+
+    pub(super) fn rewrite(&mut self, id: VersionId, version: Action) {
+        self.rewritten.push((id, version));
+    }
+
+    /// Makes this the edit of a rollback to `source`, which pushes no version out of the history.
+    pub(crate) fn restore(&mut self, source: VersionId) {
+        self.restored = Some(source);
+    }
+
+    pub(super) fn is_rollback(&self) -> bool {
+        self.restored.is_some()
     }
 
     /// [`Self::into_txn`] for the history of `current`. An app's versions do not expire for a candidate that may still
@@ -112,9 +137,17 @@ impl HistoryEdit {
 
     /// The transaction that stores this history with at most `keep` versions, or with the stable version of its
     /// canary alone. Its ops must precede those that replace the action, because they copy the stored one.
-    fn into_txn(mut self, keep: u8) -> MetaTxn {
+    ///
+    /// A rollback may leave one version more. If that is there already, it deletes its source, which it has copied.
+    fn into_txn(mut self, mut keep: u8) -> MetaTxn {
         self.sort_stable_first();
-        let Self { mut history, log, name, read_at, read_stable, replaced, mut deleted } = self;
+        if let Some(source) = self.restored.filter(|_| keep > 0) {
+            keep += 1;
+            if self.history.versions.len() > usize::from(keep) && self.expendable().contains(&source) {
+                self.delete(source);
+            }
+        }
+        let Self { mut history, log, name, read_at, read_stable, replaced, mut deleted, rewritten, .. } = self;
         let kept = usize::from(keep).max(usize::from(history.canary.is_some())).min(history.versions.len());
         deleted.extend(history.versions.drain(kept..).filter(|id| Some(*id) != replaced));
 
@@ -124,6 +157,10 @@ impl HistoryEdit {
             let [action, code] = archive_keys(&name, replaced.revision);
             ops.push(MetaOp::Copy { from: MetaKey::Entity(name.clone()), to: action });
             ops.push(MetaOp::Copy { from: MetaKey::Code(name.clone()), to: code });
+        }
+        for (id, version) in rewritten.into_iter().filter(|(id, _)| history.versions.contains(id)) {
+            let [key, _] = archive_keys(&name, id.revision);
+            ops.push(MetaOp::Put { key, value: codec::encode(&Entity::Action(version)), list: None });
         }
         let key = name.to_string();
         if !history.versions.is_empty() {
@@ -197,6 +234,10 @@ mod tests {
 
     /// The ops of an update that replaces revision 9.
     fn update(stored: &[u64], stable: Option<u64>, keep: u8) -> Vec<String> {
+        replace(stored, stable, keep, None)
+    }
+
+    fn replace(stored: &[u64], stable: Option<u64>, keep: u8, restored: Option<u64>) -> Vec<String> {
         let canary = stable.map(|stable| Canary { stable: id(stable), weight: 1, started_ms: 0 });
         let mut edit = HistoryEdit {
             history: History { versions: stored.iter().copied().map(id).collect(), canary },
@@ -206,6 +247,8 @@ mod tests {
             read_stable: None,
             replaced: None,
             deleted: Vec::new(),
+            rewritten: Vec::new(),
+            restored: restored.map(id),
         };
         edit.archive(id(9));
         let describe = |op| match op {
@@ -229,6 +272,13 @@ mod tests {
         assert_eq!(update(&[5, 3], None, 2), ["delete n/a#3", "copy n/a#9", "list [9, 5]"]);
         assert_eq!(update(&[5, 3], None, 0), ["delete n/a#5", "delete n/a#3", "delete n/a"]);
         assert!(update(&[], None, 0).is_empty());
+    }
+
+    #[test]
+    fn a_rollback_deletes_at_most_the_version_that_it_copies() {
+        assert_eq!(replace(&[5, 3], None, 2, Some(5)), ["copy n/a#9", "list [9, 5, 3]"]);
+        assert_eq!(replace(&[7, 5, 3], None, 2, Some(7)), ["delete n/a#7", "copy n/a#9", "list [9, 5, 3]"]);
+        assert_eq!(replace(&[5], None, 0, Some(5)), ["delete n/a#5", "delete n/a"]);
     }
 
     #[test]

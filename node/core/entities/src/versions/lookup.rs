@@ -22,7 +22,7 @@ use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 
 use super::{
-    Selector,
+    Retention, Selector,
     assets::read_retired,
     index::{archived, consistently},
     with_history_hint,
@@ -120,6 +120,14 @@ impl ResolvedAction {
             return Some(self);
         }
         Some(self.or_stable(|_| false)).filter(|version| !version.is_in_rollout)
+    }
+
+    /// Whether a key that cannot deploy may choose the `pinned` version of this action. Replaced code may hold a password
+    /// or lack a check, so only a history that somebody has asked for offers such a key versions that are out of service.
+    pub fn offers_to_every_role(&self, pinned: &Self, entities: &Entities) -> bool {
+        let mut in_service = self.stable_version().map(Arc::as_ref).into_iter().chain([self]);
+        in_service.any(|version| version.revision == pinned.revision.unpinned())
+            || matches!(Retention::of(entities, &self.action), Retention::Requested(_))
     }
 
     /// The version that `min-warm` applies to. An app's candidate without requests may still await its release command.
@@ -298,7 +306,7 @@ fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> 
         let (revision, action, code) = stored_action(source, &location.home)?;
         let current = VersionId { revision, version: action.version };
         let found = selector.find(edit.history.versions.into_iter().chain([current]));
-        let id = found.map_err(|error| with_history_hint(error, entities.kept_versions(&action)))?;
+        let id = found.map_err(|error| with_history_hint(error, Retention::of(entities, &action).count()))?;
         let (action, code) = if id == current { (action, code) } else { archived(source, &location.home, id)? };
         Ok(location.resolved(action, id.revision.pinned(), code, Role::Pinned))
     })

@@ -49,7 +49,28 @@ impl Entities {
     #[doc(hidden)]
     pub async fn rollback(&self, name: FullyQualifiedName, request: Rollback) -> Result<RolledBack, EntityError> {
         let actor = current_actor();
-        // A conductor's code may be a blob, which the plan cannot read. The plan reports a missing version.
+        self.check_restored_conductor(&name, request).await?;
+        self.write_versions(name, DiskUse::Grows, move |entities, mut versions| {
+            let target = entities.rollback_target(&mut versions, request)?;
+            let is_probed = versions.edit.log.is_some() && is_app(&target.0);
+            let delivery = if is_probed { Delivery::Rollout(RolloutRequest::default()) } else { Delivery::Direct };
+            entities.plan_rollback(versions, target, &delivery, actor.clone())
+        })
+        .await
+    }
+
+    /// Refuses what [`Self::rollback`] would, apart from an app that does not start and a full quota. Changes nothing.
+    pub async fn check_rollback(&self, name: FullyQualifiedName, request: Rollback) -> Result<(), EntityError> {
+        self.check_restored_conductor(&name, request).await?;
+        self.read_versions(name, move |entities, mut versions| {
+            versions.edit.check_no_rollout()?;
+            entities.rollback_target(&mut versions, request).map(drop)
+        })
+        .await
+    }
+
+    /// A conductor's code may be a blob, which a plan cannot read. The plan reports a missing version.
+    async fn check_restored_conductor(&self, name: &FullyQualifiedName, request: Rollback) -> Result<(), EntityError> {
         self.up_to_date().await?;
         let target = self.read_versions(name.clone(), move |entities, versions| {
             let target = request.to.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
@@ -59,17 +80,11 @@ impl Entities {
             Ok(((earlier, code), written_at)) => {
                 let purged = PurgedNamespaces { entities: self, user: &name.path.namespace };
                 purged.check_conductor(earlier, code, written_at).await?;
+                Ok(())
             }
-            Err(EntityError::Refused(..)) => {}
-            Err(error) => return Err(error),
+            Err(EntityError::Refused(..)) => Ok(()),
+            Err(error) => Err(error),
         }
-        self.write_versions(name, DiskUse::Grows, move |entities, versions| {
-            let target = entities.rollback_target(&versions, request)?;
-            let is_probed = versions.edit.log.is_some() && is_app(&target.0);
-            let delivery = if is_probed { Delivery::Rollout(RolloutRequest::default()) } else { Delivery::Direct };
-            entities.plan_rollback(versions, target, &delivery, actor.clone())
-        })
-        .await
     }
 
     /// Gives all invocations to the stable version of the canary. An app's candidate is recorded with its `failure`.
@@ -81,7 +96,7 @@ impl Entities {
     ) -> Result<(RolledBack, MetaTxn), EntityError> {
         let stable = running(&versions)?.stable;
         let target =
-            self.rollback_target(&versions, Rollback { to: Some(Selector::Revision(stable.revision)), force })?;
+            self.rollback_target(&mut versions, Rollback { to: Some(Selector::Revision(stable.revision)), force })?;
         if versions.edit.is_unpromoted(&versions.current) {
             if versions.edit.log.is_some() {
                 let outcome = RolledBack::new(stable.version, stable.version, None);
@@ -93,10 +108,10 @@ impl Entities {
         self.plan_rollback(versions, target, &Delivery::Direct, None)
     }
 
-    /// The version that `request` restores, with its inline code, if it may return to service.
+    /// The version that `request` restores, with its inline code, if it may return to service. It notes the rollback in `versions`.
     pub(crate) fn rollback_target(
         &self,
-        versions: &Versions,
+        versions: &mut Versions,
         request: Rollback,
     ) -> Result<(Action, Option<Bytes>), EntityError> {
         let target = request.to.map_or_else(|| versions.previous(), |selector| versions.earlier(selector))?;
@@ -116,6 +131,7 @@ impl Entities {
             // A stable version is in service already, so it needs no other check.
             self.check_runnable(&earlier, Missing::Refuse)?;
         }
+        versions.edit.restore(target);
         Ok((earlier, code))
     }
 
