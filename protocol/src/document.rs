@@ -92,6 +92,8 @@ impl Table {
     pub const PURGES: Self = Self(39);
     /// The deployments that are under way in each namespace, at the key `{namespace}/`.
     pub const DEPLOYMENT_LOCKS: Self = Self(40);
+    /// The last deployment of each project. Keys begin with `{namespace}/`.
+    pub const LAST_DEPLOYMENTS: Self = Self(41);
 
     pub(crate) const fn required_level(self) -> FeatureLevel {
         match self {
@@ -114,7 +116,7 @@ impl Table {
             | Self::APP_SCHEDULE_SETS
             | Self::APP_INCARNATIONS => FeatureLevel::V5,
             Self::PURGES => FeatureLevel::V7,
-            Self::DEPLOYMENT_LOCKS => FeatureLevel::V8,
+            Self::DEPLOYMENT_LOCKS | Self::LAST_DEPLOYMENTS => FeatureLevel::V8,
             _ => FeatureLevel::V2,
         }
     }

@@ -10,6 +10,7 @@ pub mod apps;
 pub mod builds;
 pub mod dead_letters;
 pub mod dependents;
+pub mod last_deployment;
 pub mod logs;
 pub mod lookup;
 pub mod maps;

@@ -41,6 +41,7 @@ pub mod holds;
 #[doc(hidden)]
 pub mod incarnation;
 mod ingress;
+pub mod last_deployments;
 mod limits;
 mod lists;
 mod own_arguments;
