@@ -318,6 +318,20 @@ pub(crate) fn read_yaml(path: &Path) -> Result<Node, Problem> {
     yaml::parse(&name, &read_text(path, &name)?)
 }
 
+/// Whether a manifest in `folder` or above it has the `project.name` that is given.
+pub(crate) fn is_in_project(folder: &Path, name: &str) -> bool {
+    let Ok(folder) = folder.canonicalize() else { return false };
+    let manifests = folder.ancestors().flat_map(|directory| MANIFESTS.map(|file| directory.join(file)));
+    manifests.filter_map(|path| read_yaml(&path).ok()).any(|manifest| {
+        member(&manifest, "project").and_then(|project| member(project, "name")).and_then(Node::text) == Some(name)
+    })
+}
+
+fn member<'n>(mapping: &'n Node, key: &str) -> Option<&'n Node> {
+    let yaml::Content::Map(entries) = &mapping.content else { return None };
+    entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
+}
+
 /// Reads a Swagger or OpenAPI file. Problems call it `name`.
 pub(crate) fn read_api(path: &Path, name: &str) -> Result<Value, Problem> {
     swagger::parse(name, &read_text(path, name)?)

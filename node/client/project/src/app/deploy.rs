@@ -40,6 +40,7 @@ use super::{
 };
 use crate::{
     Error,
+    deploy::dependents,
     files::MANIFESTS,
     host::{Host, Lookup, Parameter, Stored},
     manifest::FileUse,
@@ -67,6 +68,9 @@ pub struct Arguments {
     /// Show the plan and the files to upload; it asks the host only for the current version's flags
     #[arg(long)]
     dry_run: bool,
+    /// Replace the app even if it belongs to a project that DIR is not part of
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -147,6 +151,9 @@ impl Arguments {
         }
         let hosts = Hosts::read(&host)?;
         let (stored, inherited) = self.stored(&host, &name)?;
+        if let Some(stored) = &stored {
+            dependents::find_for_app(&host, stored, self.path())?.enforce(self.force)?;
+        }
         if stored.is_none() && self.access.is_none() {
             super::declared_access::check(self.path()).map_err(failed)?;
         }
@@ -266,7 +273,15 @@ impl Arguments {
     fn preview(&self, variables: &Changes) -> Result<(), Error> {
         let source = |stored| self.source(self.build.build_secret.clone(), variables.values().collect(), stored);
         let bundle = match self.current_version()? {
-            Some((host, stored)) => self.draft(&host, source(Some(&stored))?, Some(&stored))?.bundle,
+            Some((host, stored)) => {
+                let findings = dependents::find_for_app(&host, &stored, self.path())?;
+                if self.connection.json {
+                    findings.all().iter().for_each(output::warning);
+                } else {
+                    findings.show(self.force)?;
+                }
+                self.draft(&host, source(Some(&stored))?, Some(&stored))?.bundle
+            }
             None => self.bundle(&source(None)?).map_err(failed)?,
         };
         bundle.check_access(self.access.unwrap_or(AppAccess::Public)).map_err(failed)?;

@@ -1,6 +1,6 @@
 //! Asks the host what a plan's changes would cost, and adds the losses that planning has found.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use whisp_client::{Error, confirm, dependents::Findings, output, platform};
 use whisp_public_api::bodies::dependents::{Change, Dependent, DependentsQuery, Effect, Kind, Reason};
@@ -9,15 +9,32 @@ use super::{
     Operation,
     step::{Request, Step},
 };
-use crate::{EntityKind, Project, host::Host};
+use crate::{
+    EntityKind, Project, files,
+    host::{Host, Stored},
+    marker,
+};
 
 pub(super) fn find(host: &Host, project: &Project, steps: &[Step]) -> Result<Findings, Error> {
     if platform::is_wsk() {
         return Ok(Findings::default());
     }
     let query = DependentsQuery { project: project.declared_name.clone(), changes: changes(steps) };
+    let of_host = Findings::ask(&host.client, &host.namespace, &query)?;
+    // The first report of a takeover counts, and the host's is only a note if the project has no name.
+    Ok(steps.iter().flat_map(|step| &step.losses).chain(of_host.all()).cloned().collect())
+}
+
+/// For `whisp app deploy`, which replaces the `stored` app with `source` and reads no manifest.
+pub(crate) fn find_for_app(host: &Host, stored: &Stored, source: &Path) -> Result<Findings, Error> {
+    let (name, annotations) = (stored.relative_name(), stored.annotation_map());
+    let (project, other) = match marker::owner(&annotations) {
+        Some(owner) if files::is_in_project(source, owner) => (Some(owner.to_owned()), None),
+        owner => (None, owner),
+    };
+    let query = DependentsQuery { project, changes: vec![Change::new(Kind::Action, &name, Effect::Replace)] };
     let mut findings = Findings::ask(&host.client, &host.namespace, &query)?;
-    steps.iter().flat_map(|step| &step.losses).for_each(|loss| findings.add(loss.clone()));
+    other.into_iter().for_each(|owner| findings.add(takeover(EntityKind::Action, &name, owner)));
     Ok(findings)
 }
 
@@ -30,7 +47,7 @@ pub(crate) fn confirm_deletion(apps: &[&str]) -> Result<(), Error> {
 
 /// The loss of an entity that the project `owner` has deployed. Every host shows the owner, but only a recent one reports
 /// it, and only to a project with a name.
-pub(crate) fn takeover(entity: EntityKind, name: &str, owner: &str) -> Dependent {
+pub(super) fn takeover(entity: EntityKind, name: &str, owner: &str) -> Dependent {
     Dependent::loss(kind(entity), name, Reason::OtherProject, format!("it belongs to the project {owner}"))
         .with_remedy("use another name")
 }
@@ -71,6 +88,7 @@ fn effect(step: &Step) -> Option<Effect> {
         _ if kind(step.change.entity) == Kind::Api => None,
         Operation::Create => None,
         Operation::Update if step.requests.iter().any(ends_feed) => Some(Effect::Recreate),
+        Operation::Update if step.change.details.iter().any(|detail| detail == "location") => Some(Effect::Recreate),
         Operation::Update => Some(Effect::Replace),
         Operation::Delete => Some(Effect::Delete),
     }

@@ -38,7 +38,8 @@ impl DeploymentLock {
         }
         let name = marker::digest("", &project.declared_name);
         let holder = format!("{:032x}", rand::random::<u128>());
-        let route = Route::new(["namespaces", &host.namespace, "deployment-locks", &name]).query("holder", holder);
+        let route = Route::new(["namespaces", &host.namespace, "deployment-locks"]);
+        let route = route.query("name", name).query("holder", holder);
         let (deadline, mut is_first) = (Instant::now() + WAIT_TIMEOUT, true);
         loop {
             match host.client.put(&route, &json!({})) {
