@@ -16,6 +16,7 @@
 //! | `app_schedules` | Follows the schedules that apps' versions declare |
 //! | `hold_release` | Ends the holds that are no longer needed |
 //! | `record_deletion` | Deletes records on the request of an owner or an operator |
+//! | `dependents` | Finds what depends on a thing that is about to be deleted or replaced |
 //! | `admin` | The admin API, and the diagnosis of the cluster |
 //! | `incidents` | Turns failures and the diagnosis into incidents |
 //! | `api` | The HTTP API |
@@ -39,6 +40,7 @@ pub mod cli;
 #[cfg_attr(test, deprecated = "use the complete private type")]
 mod compat;
 pub mod config;
+mod dependents;
 mod disk_meter;
 mod hold_release;
 mod incidents;

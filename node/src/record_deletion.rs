@@ -9,8 +9,9 @@ use whisp_cluster::raft::Groups;
 use whisp_entities::EntityError;
 use whisp_invoke::activations::deletion::delete_records;
 
-/// A request ends with the first batch after this time, and the client continues with another.
-const WORK_TIME: Duration = Duration::from_secs(5);
+/// A request ends with the first batch after this time, and the client continues with another. It is short, so that
+/// the deletion stops with its client.
+const WORK_TIME: Duration = Duration::from_millis(500);
 
 /// Deletes the records of `name`, or of all names, that started at `upto_ms` or earlier.
 #[boxed]

@@ -79,6 +79,7 @@ pub mod toolchain;
 #[doc(hidden)]
 pub mod trace;
 pub mod usage;
+pub mod waiting;
 #[doc(hidden)]
 pub mod wildcard;
 pub mod work;

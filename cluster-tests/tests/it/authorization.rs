@@ -175,6 +175,7 @@ fn api_table() -> Vec<Row> {
         ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
 
         ("POST", "~/app-trials", json!({ "secrets": { "A": "a" } }), OWNER),
+        ("POST", "~/dependents", json!({ "changes": [] }), OWNER),
         ("GET", "~/incidents", none(), OWNER),
         ("DELETE", "~/incidents?name=absent", none(), owner(404)),
         ("GET", "~/notifications", none(), OWNER),
@@ -227,6 +228,8 @@ fn admin_table(key: &str) -> Vec<Row> {
         ("GET", "/quotas?namespace=third", none(), ADMIN),
         ("POST", "/quotas/delete", namespace(), ADMIN),
         ("POST", "/records/delete", json!({ "namespace": "tester", "upto": 1 }), ADMIN),
+        ("GET", "/records/count?namespace=tester&upto=1", none(), ADMIN),
+        ("GET", "/users/dependents?subject=tester", none(), ADMIN),
         ("POST", "/limits/get", namespace(), ADMIN),
         ("POST", "/limits/delete", namespace(), ADMIN),
         ("GET POST", "/throttling", json!({ "on": false }), ADMIN),

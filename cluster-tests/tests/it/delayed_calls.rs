@@ -143,7 +143,7 @@ fn keys_quotas_and_owners_are_checked() {
     assert_eq!(api.delete("/delayed-calls?name=remind").expect(200)["cancelled"], 2);
 
     delay(&api, "remind", "delay=1h");
-    node.command(&["user", "delete", "alice"]);
+    node.command(&["user", "delete", "alice", "--force"]);
     let purged: Value = serde_json::from_str(&node.command(&["user", "purge", "alice", "--yes", "--json"])).unwrap();
     assert_eq!(purged["removed"]["delayed_calls"], 1, "{purged}");
     assert_eq!(waiting(&Api::new(node.address(), &node.create_user("alice"))), Vec::<Value>::new());
@@ -158,7 +158,7 @@ fn a_call_does_not_run_for_a_later_user_with_its_callers_name() {
     let holder = api.fire("holder", &json!({}));
     let create_leaver = || Api::new(node.address(), &node.command(&["user", "create", "leaver", "-n", "tester"]));
     let revoked = delay(&create_leaver(), "remind", "delay=1ms");
-    node.command(&["user", "delete", "leaver"]);
+    node.command(&["user", "delete", "leaver", "--force"]);
     let allowed = delay(&create_leaver(), "remind", "delay=1ms");
     api.post(&format!("/activations/{holder}/cancel"), &json!({})).expect(200);
 

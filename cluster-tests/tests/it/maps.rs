@@ -200,7 +200,7 @@ mod slow {
         let id = maps::start(&api, &json!({ "action": "echo", "inputs": maps::inputs(9, 0, &gate), "parallel": 1 }));
         Api::new(node.address(), &node.create_user("stranger")).get(&format!("/maps/{id}/results")).expect(404);
 
-        node.command(&["user", "delete", "tester"]);
+        node.command(&["user", "delete", "tester", "--force"]);
         let successor = Api::new(node.address(), &node.command(&["user", "create", "tester", "--inherit"]));
         std::fs::write(gate, "").unwrap();
         let status = maps::wait_for_end(&successor, &id);
@@ -210,7 +210,7 @@ mod slow {
             &successor,
             &json!({ "action": "echo", "inputs": maps::inputs(9, 0, &directory.path().join("shut")) }),
         );
-        node.command(&["user", "delete", "tester"]);
+        node.command(&["user", "delete", "tester", "--force"]);
         node.command(&["user", "purge", "tester", "--yes"]);
         assert_eq!(Api::new(node.address(), &node.create_user("tester")).get("/maps").expect(200), json!([]));
     }

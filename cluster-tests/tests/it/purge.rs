@@ -97,7 +97,7 @@ fn a_purge_removes_one_namespace_and_its_name_is_refused_until_then() {
     refused("alice", "still has a user");
     node.command(&["user", "block", "alice"]);
     refused("alice", "still has a user");
-    node.command(&["user", "delete", "alice"]);
+    node.command(&["user", "delete", "alice", "--force"]);
 
     let inventory = "1 dead letter, 1 earlier version, 1 gateway usage day, 1 host label, 1 idempotency key, \
                      1 limit setting, 1 package, 1 rule, 1 secret, 1 team setting, 1 trigger, \

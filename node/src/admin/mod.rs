@@ -12,6 +12,7 @@
 //! | `POST /users/rotate` `RotateKey` | [`NamespaceCredentials`] |
 //! | `POST /users/whois` [`Whois`], `POST /users/list` [`ListUsers`] | [`IdentityEntry`], list of them |
 //! | `POST /users/delete` [`DeleteUser`], `POST /users/block` [`BlockUser`] | `{}`, plus `warnings` if feeds or keys stop |
+//! | `GET /users/dependents?subject=&namespace=` | what the deletion would lose; see `departures.rs` |
 //! | `GET /users/leftovers`, `POST /users/purge` | see `purge.rs` |
 //! | `GET /nodes` | list of [`NodeInfo`] |
 //! | `/token` | see `cluster_token.rs` |
@@ -110,6 +111,7 @@ pub(crate) struct AdminState {
     pub apps: Option<whisp_invoke::apps::Apps>,
     pub notifier: Option<crate::notifications::Notifier>,
     pub gateway: Option<whisp_gateway::Gateway>,
+    pub feeds: Option<whisp_feeds::Feeds>,
     pub disk_meter: Option<crate::disk_meter::DiskMeter>,
 }
 
@@ -159,6 +161,7 @@ fn app(
         .route("/users/rotate", post().to(rotate))
         .route("/users/whois", post().to(whois))
         .route("/users/list", post().to(list))
+        .route("/users/dependents", get().to(departures::dependents))
         .route("/users/delete", post().to(departures::delete))
         .route("/users/block", post().to(departures::block))
         .route("/nodes", get().to(nodes))

@@ -16,8 +16,8 @@ use super::{
     whisp::{
         activation_search, activation_stats, active,
         api_keys::KeyCall,
-        api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, delayed_calls, feeds,
-        hosts, incidents, keys, logs, lookup,
+        api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, delayed_calls, dependents,
+        feeds, hosts, incidents, keys, logs, lookup,
         maps::{self, MapCall},
         ordering_keys, records, restarts, rollout, scales, schedules, secrets, tasks, uploads, usage, versions,
     },
@@ -117,6 +117,7 @@ async fn manage(
         R::PutSecret => secrets::put(call, namespace, name, body).await,
         R::DeleteSecret => secrets::delete(call, namespace, name).await,
 
+        R::FindDependents => Box::pin(dependents::post(call, namespace, body)).await,
         R::ListActive => active::list(call, namespace).await,
         R::CancelActivation => active::cancel(call, namespace, name).await,
         R::RetryActivation => active::retry(call, namespace, name).await,

@@ -13,6 +13,7 @@ pub(super) mod builds;
 pub(super) mod checks;
 pub(super) mod dead_letters;
 pub(super) mod delayed_calls;
+pub(super) mod dependents;
 pub(super) mod exposition;
 pub(super) mod feeds;
 pub(super) mod health;

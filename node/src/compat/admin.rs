@@ -75,6 +75,7 @@ pub fn serve(data_dir: &Path, admin: Admin) -> std::io::Result<Server> {
         apps: None,
         notifier: None,
         gateway: None,
+        feeds: None,
         disk_meter: None,
     };
     start_server(data_dir, state)

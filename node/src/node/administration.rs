@@ -53,6 +53,7 @@ pub(super) fn start(
         apps: Some(features.apps.apps.clone()),
         notifier: Some(features.notifier.clone()),
         gateway: Some(features.gateway.clone()),
+        feeds: Some(features.feeds.clone()),
         disk_meter: Some(features.disk_meter.clone()),
     };
     admin::purge::start(&admin, work);

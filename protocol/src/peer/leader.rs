@@ -23,6 +23,7 @@ use crate::{
     purge::Remainder,
     retry::{DeadLetterPage, DeadLetterQuery},
     usage::{Totals, UsageKey, UsageQuery},
+    waiting::{WaitingPage, WaitingQuery},
 };
 
 /// Why the presumed leader did not complete a call.
@@ -148,6 +149,8 @@ pub enum Query {
     /// From feature level 7.
     #[doc(hidden)]
     Attempt { id: ActivationId },
+    /// Answered with [`Found::Waiting`]. From feature level 8.
+    Waiting(WaitingQuery),
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -202,6 +205,7 @@ pub enum Found {
     Calls(CallAnswer),
     #[doc(hidden)]
     Delayed(crate::delay::DelayedPage),
+    Waiting(WaitingPage),
 }
 
 impl PeerCall for QueryShard {

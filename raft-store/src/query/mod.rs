@@ -16,6 +16,7 @@ pub(crate) mod record_sizes;
 pub(crate) mod retries;
 mod shard;
 pub(crate) mod usage;
+pub(crate) mod waiting;
 
 pub use meta::{MetaReader, NewestSession, Stored};
 pub use shard::{ActivationQuery, ShardReader, Unfinished};

@@ -29,6 +29,7 @@ use protocol::{
         status::{KeyPage, KeyQuery, Predecessor},
     },
     purge::Remainder,
+    waiting::{WaitingPage, WaitingQuery},
 };
 
 use super::record_index::{IndexReader, merge_days};
@@ -409,6 +410,11 @@ impl ShardReader {
     #[doc(hidden)]
     pub fn delayed_calls(&self, query: &DelayedQuery) -> Result<DelayedPage, StoreError> {
         super::delayed::page(&self.frozen(), query)
+    }
+
+    /// One page of the counts of a namespace's work that has not started.
+    pub fn waiting_work(&self, query: &WaitingQuery) -> Result<WaitingPage, StoreError> {
+        super::waiting::page(&self.frozen(), query)
     }
 
     /// The namespaces that have delayed calls, with their size.

@@ -300,7 +300,7 @@ mod slow {
         };
         put(&api, "shop", "job", EVERY_SECOND).expect(200);
         let colleague = add_user("colleague");
-        node.command(&["user", "delete", "tester"]);
+        node.command(&["user", "delete", "tester", "--force"]);
         wait_for_task(&colleague, "shop", "job", |task| task["subject"] == "colleague" && task["state"] == "succeeded");
 
         let warnings = String::from_utf8(node.try_command(&["user", "delete", "colleague"]).stderr).unwrap();
@@ -310,7 +310,7 @@ mod slow {
         wait_for_ticks(&successor, "shop");
         assert!(tasks(&successor, "shop", "job").iter().all(|task| task["subject"] != "successor"));
 
-        node.command(&["user", "delete", "successor"]);
+        node.command(&["user", "delete", "successor", "--force"]);
         node.command(&["user", "purge", "tester", "--yes"]);
         assert!(node.command(&["user", "purge", "tester"]).contains("nothing to purge"));
     }

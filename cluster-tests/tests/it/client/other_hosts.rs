@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{program, words};
 
 /// Runs `line` against a host that answers with each status and body in turn. Returns the request lines too.
-pub(super) fn run(line: &str, responses: &[(&'static str, &'static str)]) -> (Finished, Vec<String>) {
+pub(crate) fn run(line: &str, responses: &[(&'static str, &'static str)]) -> (Finished, Vec<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let (sender, requests) = std::sync::mpsc::channel();
@@ -80,12 +80,10 @@ fn redirects_and_pages_of_other_servers_give_one_line() {
 fn a_trigger_is_kept_while_its_feed_cannot_be_invoked() {
     let trigger = r#"{"annotations": [{"key": "feed", "value": "/n/feed"}]}"#;
     let throttled = ("429 Too Many Requests", r#"{"error": "Too many requests", "code": "t"}"#);
-    let (finished, requests) = run("trigger delete t", &[("200 OK", trigger), throttled, ("200 OK", "{}")]);
+    let unused = ("200 OK", r#"{"dependents": []}"#);
+    let (finished, requests) = run("trigger delete t", &[("200 OK", trigger), unused, throttled, ("200 OK", "{}")]);
     assert_eq!(finished.code, 173, "{finished:?}");
-    assert_eq!(
-        requests,
-        ["GET /api/v1/namespaces/_/triggers/t", "POST /api/v1/namespaces/n/actions/feed?blocking=true"]
-    );
+    assert_eq!(requests[2..], ["POST /api/v1/namespaces/n/actions/feed?blocking=true"]);
 }
 
 #[test]

@@ -359,7 +359,7 @@ fn purge_leaves_nothing(tenant: &Tenant<'_>) {
     let mut paths = Vec::new();
     while_running(tenant, |_| {
         paths = readers::paths(&tenant.owner());
-        node.command(&["user", "delete", name]);
+        node.command(&["user", "delete", name, "--force"]);
         node.command(&["user", "purge", name, "--yes"]);
         for node in tenant.nodes {
             let pools = node.status()["containers"]["actions"].take();

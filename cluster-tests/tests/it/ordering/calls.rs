@@ -257,7 +257,7 @@ fn waiting_calls_follow_an_update_and_end_with_their_action_or_user() {
 
     for name in ["leaver", "purged"] {
         queue(&Api::new(node.address(), &node.create_user(name)), name);
-        node.command(&["user", "delete", name]);
+        node.command(&["user", "delete", name, "--force"]);
     }
     steps.release("leaver");
     node.command(&["user", "purge", "purged", "--yes"]);

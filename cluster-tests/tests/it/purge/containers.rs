@@ -111,7 +111,7 @@ fn a_purge_ends_containers_and_templates_before_it_succeeds() {
     wait::until(TIMEOUT, "all processes", || marked(&node).len() == 8);
     wait::until(TIMEOUT, "the output", || output(&team).contains("needle between calls"));
 
-    node.command(&["user", "delete", "team-a"]);
+    node.command(&["user", "delete", "team-a", "--force"]);
     let purged = node.command(&["user", "purge", "team-a", "--yes"]);
     assert_eq!(marked(&node), []);
     assert!(purged.contains(" containers"), "{purged}");

@@ -121,7 +121,7 @@ fn ask_previous_release(client: &Client, namespace: &str, changes: &[Change]) ->
     };
     let text = "only delayed calls were checked, because the host runs an earlier release";
     let mut found = vec![Dependent::note(removal.kind, &removal.name, Reason::Unchecked, text)];
-    for Change { kind, name, effect } in changes {
+    for Change { kind, name, effect, .. } in changes {
         if total > 0
             && (*kind, *effect) == (Kind::Action, Effect::Delete)
             && let calls @ 1.. = count(&all.clone().query("name", name))?

@@ -38,6 +38,14 @@ pub fn get_within<T: DeserializeOwned>(target: &Target, path: &str, timeout: Dur
     parse(target, send(target, path, None, timeout)?)
 }
 
+/// Like [`get`]. `None` if the node lacks the route, because it runs an earlier release.
+pub(crate) fn get_if_served<T: DeserializeOwned>(target: &Target, path: &str) -> Result<Option<T>, CliError> {
+    match exchange(target, path, None, TIMEOUT)? {
+        response if response.status() == StatusCode::NOT_FOUND => Ok(None),
+        response => parse(target, successful(target, response)?).map(Some),
+    }
+}
+
 /// `POST path` with `body` as JSON.
 pub fn post<T: DeserializeOwned>(target: &Target, path: &str, body: &impl Serialize) -> Result<T, CliError> {
     post_within(target, path, body, TIMEOUT)
@@ -87,6 +95,10 @@ fn json(body: &impl Serialize) -> Result<Vec<u8>, CliError> {
 
 /// Sends a GET, or a POST of `body`, and returns a successful response. `timeout` applies to each read.
 fn send(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duration) -> Result<Response, CliError> {
+    successful(target, exchange(target, path, body, timeout)?)
+}
+
+fn exchange(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duration) -> Result<Response, CliError> {
     install_crypto_provider();
     let builder = Client::builder().timeout(timeout).redirect(Policy::none());
     // The socket's short path is valid while the directory is open.
@@ -106,7 +118,7 @@ fn send(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duration) -
     if let Some(body) = body {
         request = request.header(CONTENT_TYPE, "application/json").body(body);
     }
-    let response = request.send().map_err(|error| match &target.remote {
+    request.send().map_err(|error| match &target.remote {
         Some(node) if error.is_connect() => remote::unreachable(node, &error),
         // Connecting again yields the operating system's error, which reqwest has wrapped.
         None if error.is_connect()
@@ -115,7 +127,10 @@ fn send(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duration) -
             cause
         }
         _ => no_response(target, &error.without_url().into()),
-    })?;
+    })
+}
+
+fn successful(target: &Target, response: Response) -> Result<Response, CliError> {
     let status = response.status();
     if status == StatusCode::OK {
         return Ok(response);

@@ -228,6 +228,11 @@ fn error_chain(error: &anyhow::Error) -> String {
 }
 
 impl CliError {
+    /// For a check or a question that the API client shares with these commands.
+    fn refused(error: impl ToString) -> Self {
+        Self::Refused(whisp_client::output::advice(error.to_string()))
+    }
+
     /// Prints the error and returns its exit code.
     pub fn report(&self) -> u8 {
         eprintln!("{}", self.line());

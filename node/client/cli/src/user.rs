@@ -1,5 +1,6 @@
 //! `whisp user`: mirrors the commands and output of OpenWhisk's `wskadmin user`.
 
+mod delete;
 mod delete_records;
 mod purge;
 
@@ -8,8 +9,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::json;
 use whisp_admin_api::{
-    BlockUser, CreatedUser, Credentials, DeleteUser, Departed, GetUser, IdentityEntry, ListUsers, NamespaceCredentials,
-    NewUser, RotateKey, Whois,
+    BlockUser, CreatedUser, Credentials, Departed, GetUser, IdentityEntry, ListUsers, NamespaceCredentials, NewUser,
+    RotateKey, Whois,
 };
 
 use super::{CliError, Target, client, print};
@@ -89,15 +90,7 @@ pub enum Command {
         target: Target,
     },
     /// Delete a subject or one of its namespaces; entities are kept until `whisp user purge`
-    Delete {
-        /// The subject
-        subject: String,
-        /// Delete only this namespace of the subject
-        #[arg(short, long, value_name = "NAMESPACE")]
-        namespace: Option<String>,
-        #[command(flatten)]
-        target: Target,
-    },
+    Delete(delete::Delete),
     /// Remove what a namespace has left after its last user was deleted
     ///
     /// Lists what it will remove and asks for confirmation. That includes activation records, logs and usage totals.
@@ -175,13 +168,7 @@ pub fn run(command: Command) -> Result<(), CliError> {
             };
             print(&target, &found.iter().map(line).collect::<String>(), &found)
         }
-        Command::Delete { subject, namespace, target } => {
-            let line = if namespace.is_some() { "Namespace deleted" } else { "Subject deleted" };
-            let json = json!({ "deleted": { "subject": subject, "namespace": namespace } });
-            let Departed { warnings } = client::post(&target, "/users/delete", &DeleteUser { subject, namespace })?;
-            warn(&warnings);
-            print(&target, line, &json)
-        }
+        Command::Delete(delete) => delete.run(),
         Command::Purge(purge) => purge.run(),
         Command::DeleteRecords(arguments) => arguments.run(),
         Command::Block { subjects, target } => block(&target, &subjects, true),

@@ -7,12 +7,14 @@ use protocol::annotations::SECRETS;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sha2::Sha256;
+use whisp_public_api::bodies::dependents::OWNER_ANNOTATIONS;
+pub(crate) use whisp_public_api::bodies::dependents::owning_project as owner;
 
 pub(crate) const MARKER: &str = protocol::deployment::ANNOTATION;
 /// The same member in a Swagger document.
 pub(crate) const SWAGGER_MARKER: &str = "x-whisp-project";
 /// wskdeploy's annotation, with the member `projectName`.
-pub(crate) const WSKDEPLOY_MARKER: &str = "whisk-managed";
+pub(crate) const WSKDEPLOY_MARKER: &str = OWNER_ANNOTATIONS[1];
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -60,14 +62,6 @@ impl Marker {
     /// Adds the marker to `annotations` under `key`.
     pub fn write(&self, key: &str, annotations: &mut Map<String, Value>) {
         annotations.insert(key.to_owned(), serde_json::json!(self));
-    }
-}
-
-/// The project that deployed the entity with these annotations, using Whisp or `wskdeploy --managed`.
-pub(crate) fn owner(annotations: &Map<String, Value>) -> Option<&str> {
-    match annotations.get(MARKER) {
-        Some(marker) => marker["name"].as_str(),
-        None => annotations.get(WSKDEPLOY_MARKER)?["projectName"].as_str(),
     }
 }
 

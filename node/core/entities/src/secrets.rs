@@ -145,6 +145,15 @@ impl Entities {
         .await
     }
 
+    /// What [`Self::delete_secret`] refuses for.
+    pub async fn users_of_secret(&self, namespace: EntityName, name: SecretName) -> Result<Vec<String>, EntityError> {
+        self.reading(move |entities| match entities.read_secret(&name.key(&namespace))? {
+            Some(_) => entities.users_of(&namespace, &name),
+            None => Ok(Vec::new()),
+        })
+        .await
+    }
+
     /// The first few actions whose current or stable version names `secret`, and maps, feeds and bindings that do.
     fn users_of(&self, namespace: &EntityName, secret: &SecretName) -> Result<Vec<String>, EntityError> {
         let (meta, mut actions, mut users) = (&self.0.meta, Vec::new(), Vec::new());

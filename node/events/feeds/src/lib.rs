@@ -19,6 +19,7 @@
 //! | `connector` | the sandboxed process that talks to servers |
 //! | `releases` | cleaning up after deleted feeds |
 //! | `monitor`, `status`, `metrics`, `redact` | what READ and `/metrics` show |
+//! | `unread` | whether a feed has events that it has not read |
 
 #[doc(hidden)]
 pub mod app_schedules;
@@ -49,6 +50,7 @@ mod status;
 mod stream;
 mod subscription;
 mod supervisor;
+mod unread;
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -69,6 +71,7 @@ pub use self::{
     push::{ActiveFeed, PushError, Pushed},
     secrets::users_of_secret,
     subscription::delete_with_trigger,
+    unread::Reading,
 };
 #[doc(hidden)]
 pub use self::{

@@ -131,7 +131,7 @@ fn a_deleted_users_rollout_fails_and_a_purge_removes_its_outcome() {
     let ((node, _, _), shop) = (start(), Shop::holding(&["release-1"]));
     begin(&Api::new(node.address(), &node.create_user("leaver")), "shop", &shop.version("1"));
     shop.wait_for("release-1");
-    node.command(&["user", "delete", "leaver"]);
+    node.command(&["user", "delete", "leaver", "--force"]);
     shop.0.release("release-1");
     wait::eventually(TIMEOUT, "the app to be removed", || {
         // Without --yes, it only lists.

@@ -19,7 +19,11 @@ use serde_json::{Value, json};
 
 pub use self::closed::closed_actions;
 use self::management::{Selection, general};
-use crate::{Connection, Error, Method, output};
+use crate::{
+    Client, Connection, Error, Method,
+    dependents::{Findings, Safeguard},
+    output, platform,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -69,6 +73,8 @@ pub struct Delete {
     /// Delete only this method of the path
     verb: Option<String>,
     #[command(flatten)]
+    safeguard: Safeguard,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -102,11 +108,32 @@ impl Get {
 }
 
 impl Delete {
+    /// Only the deletion of a whole API deletes its keys.
+    fn is_permitted(&self, client: &Client, selection: &Selection<'_>) -> Result<bool, Error> {
+        if self.safeguard.dry_run {
+            let apis = management::get(client, &selection.query())?;
+            if !apis.iter().any(|api| selection.path.is_none() || !selection.operations(api).is_empty()) {
+                return Err(Error::Failed("Nothing matches; see `whisp api list`".to_owned()));
+            }
+        }
+        let is_checked = selection.path.is_none() && !platform::is_wsk();
+        let keys = if is_checked { keys::loss(client, &self.api) } else { None };
+        let parts: Vec<&str> = [selection.api, selection.path, selection.verb].into_iter().flatten().collect();
+        self.safeguard.decide(
+            &Findings::from_iter(keys),
+            &format!("delete API {}", parts.join(" ")),
+            self.connection.json,
+        )
+    }
+
     fn run(self) -> Result<(), Error> {
         let selection = Selection::new(Some(&self.api), self.path.as_deref(), self.verb.as_deref())?;
+        let (client, unable) = (self.connection.client()?, |error| general("Unable to delete API", error));
+        if !self.is_permitted(&client, &selection).map_err(unable)? {
+            return Ok(());
+        }
         let deleted =
-            management::call(&self.connection.client()?, Method::DELETE, "deleteApi", &selection.query(), None)
-                .map_err(|error| general("Unable to delete API", error))?;
+            management::call(&client, Method::DELETE, "deleteApi", &selection.query(), None).map_err(unable)?;
         deleted["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(output::warning);
         let (api, Selection { path, verb, .. }) = (&self.api, selection);
         if self.connection.json {

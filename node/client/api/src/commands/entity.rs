@@ -1,11 +1,12 @@
 //! What actions, packages, triggers and rules have in common.
 
 use protocol::{
-    annotations::ORDERED,
+    annotations::{CONDUCTOR, ORDERED},
     entity::{Parameters, SemVer},
     ordering::rule::KeyPointer,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use whisp_public_api::bodies::dependents::{Change, DependentsQuery, Effect, Kind};
 
 use super::{
     suggest,
@@ -14,6 +15,7 @@ use super::{
 };
 use crate::{
     Client, Collection, Connection, Error, Method, Name, Reply,
+    dependents::{Findings, Safeguard},
     output::{
         self,
         Layout::{self, Always, Fields, Sorted},
@@ -179,6 +181,44 @@ impl Target {
         self.client.put(&route, body).map_err(self.unable(write.verb()))
     }
 
+    /// What the check of dependents is asked about.
+    pub fn change(&self, effect: Effect) -> Change {
+        let kind = match self.collection {
+            Collection::Actions => Kind::Action,
+            Collection::Packages => Kind::Package,
+            Collection::Triggers => Kind::Trigger,
+            Collection::Rules => Kind::Rule,
+            Collection::Activations => Kind::Unknown,
+        };
+        Change::new(kind, self.name.relative(), effect)
+    }
+
+    fn findings(&self, change: Change) -> Result<Findings, Error> {
+        Findings::ask(&self.client, &self.name.namespace, &DependentsQuery { project: None, changes: vec![change] })
+    }
+
+    /// Whether the command may make the `change`, for which `verb` stands. False after a dry run.
+    pub fn permits(&self, safeguard: Safeguard, verb: &str, change: Change) -> Result<bool, Error> {
+        if safeguard.dry_run {
+            self.get_to(verb)?;
+        }
+        let action = format!("{verb} {} {}", self.collection.singular(), self.name.relative());
+        let findings = self.findings(change);
+        findings.and_then(|findings| safeguard.decide(&findings, &action, self.json)).map_err(self.unable(verb))
+    }
+
+    pub fn permits_deletion(&self, safeguard: Safeguard) -> Result<bool, Error> {
+        self.permits(safeguard, "delete", self.change(Effect::Delete))
+    }
+
+    /// Tells of the compositions that run on with the version in `reply`, if that is a conductor's. They never hold up an
+    /// update, so the check follows it and may fail.
+    fn warn_of_compositions(&self, reply: &Reply) {
+        if reply.json::<Entity>().is_ok_and(|stored| stored.annotations.iter().any(|pair| pair.key == CONDUCTOR)) {
+            self.findings(self.change(Effect::Replace)).unwrap_or_default().all().iter().for_each(output::warning);
+        }
+    }
+
     /// Deletes the entity and says so.
     pub fn delete(&self) -> Result<(), Error> {
         let reply = self.client.delete(&self.name.route(self.collection)).map_err(self.unable("delete"))?;
@@ -192,6 +232,9 @@ impl Target {
             version: String,
         }
         let is_new = || reply.json().is_ok_and(|Stored { version }| version == SemVer::FIRST.to_string());
+        if (write, self.collection) == (Write::Update, Collection::Actions) {
+            self.warn_of_compositions(reply);
+        }
         if write == Write::Create || !is_new() {
             return self.done(write.verb(), reply);
         }

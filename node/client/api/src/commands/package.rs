@@ -2,7 +2,7 @@
 
 use protocol::annotations::FEED;
 use serde_json::{Value, json};
-use whisp_public_api::settings::Annotated;
+use whisp_public_api::{bodies::dependents::Effect, settings::Annotated};
 
 use super::{
     entity::{Definition, Entity, Target, Write},
@@ -13,8 +13,10 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Method, Name, Reply, Scope,
+    dependents::{Findings, Safeguard},
     name::DEFAULT_NAMESPACE,
     output::{self, bold, clean},
+    platform,
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -43,6 +45,8 @@ pub enum Command {
         #[arg(short, long)]
         overwrite: bool,
         #[command(flatten)]
+        safeguard: Safeguard,
+        #[command(flatten)]
         connection: Connection,
     },
     /// Show a package and its actions
@@ -61,6 +65,8 @@ pub enum Command {
     Delete {
         /// The package, as [/NAMESPACE/]NAME
         name: String,
+        #[command(flatten)]
+        safeguard: Safeguard,
         #[command(flatten)]
         connection: Connection,
     },
@@ -110,11 +116,14 @@ pub fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Create(put) => put.run(Write::Create, &Removals::default(), Vec::new()),
         Command::Update { put, removals, del_annotation } => put.run(Write::Update, &removals, del_annotation),
-        Command::Bind { package, name, contents, overwrite, connection } => {
+        Command::Bind { package, name, contents, overwrite, safeguard, connection } => {
             let (package, target) = (Name::parse(&package)?, target(&connection, &name)?);
             let binding = Some(json!({ "namespace": package.namespace, "name": package.relative() }));
             let route = target.name.route(Collection::Packages).query("overwrite", overwrite);
             let definition = Definition { binding, ..contents.definition(Annotated::Binding)? };
+            if !permits_binding(&target, &package, overwrite, safeguard)? {
+                return Ok(());
+            }
             let reply = target.client.put(&route, &definition);
             let meant = || super::suggest::entity(&target.client, Collection::Packages, &package);
             let reply =
@@ -133,7 +142,7 @@ pub fn run(command: Command) -> Result<(), Error> {
             let (field, reply) = (target.field(field.as_deref())?, target.get()?);
             if summary && !target.json { print_summary(&reply.json()?) } else { target.show(&reply, field) }
         }
-        Command::Delete { name, connection } => target(&connection, &name)?.delete(),
+        Command::Delete { name, safeguard, connection } => delete(&target(&connection, &name)?, safeguard),
         Command::List(list) => list.run(Collection::Packages),
         Command::Refresh { namespace, connection } => refresh(&connection, namespace.as_deref()),
     }
@@ -195,6 +204,32 @@ fn print_summary(package: &Entity) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Work that was accepted through a binding fails if the binding then leads to another `package`.
+fn permits_binding(target: &Target, package: &Name, overwrite: bool, safeguard: Safeguard) -> Result<bool, Error> {
+    let stored = if overwrite && !platform::is_wsk() { target.find()? } else { None };
+    let is_redirected = stored.is_some_and(|stored| {
+        let namespace = if package.namespace == DEFAULT_NAMESPACE { &stored.namespace } else { &package.namespace };
+        stored.binding["name"].is_string()
+            && (stored.binding["name"] != package.relative() || stored.binding["namespace"] != *namespace)
+    });
+    if is_redirected {
+        return target.permits(safeguard, "redirect", target.change(Effect::Recreate));
+    }
+    safeguard.decide(&Findings::default(), &format!("bind {package} as {}", target.name.relative()), target.json)
+}
+
+fn delete(target: &Target, safeguard: Safeguard) -> Result<(), Error> {
+    // The host refuses to delete a package with actions, even with --force, and says so itself.
+    let has_actions =
+        |stored: Entity| !stored.binding["name"].is_string() && stored.actions.len() + stored.feeds.len() > 0;
+    let is_kept = !platform::is_wsk() && target.find().is_ok_and(|stored| stored.is_some_and(has_actions));
+    match (is_kept, safeguard.dry_run) {
+        (true, true) => Err(target.unable("delete")(Error::Failed("it has actions; delete them first".to_owned()))),
+        (false, _) if !target.permits_deletion(safeguard)? => Ok(()),
+        _ => target.delete(),
+    }
 }
 
 fn refresh(connection: &Connection, namespace: Option<&str>) -> Result<(), Error> {

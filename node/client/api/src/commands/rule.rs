@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Name,
+    dependents::Safeguard,
     output::{self, bold, clean},
     platform,
 };
@@ -52,6 +53,8 @@ pub enum Command {
         /// Disable the rule first
         #[arg(long)]
         disable: bool,
+        #[command(flatten)]
+        safeguard: Safeguard,
     },
     /// List the rules of a namespace
     List(List),
@@ -114,8 +117,11 @@ pub fn run(command: Command) -> Result<(), Error> {
             let Some(ordering) = rule.ordering() else { return Ok(()) };
             output::line(&format!("   ({}: {})", bold("ordered"), clean(&ordering)))
         }
-        Command::Delete { rule, disable } => {
+        Command::Delete { rule, disable, safeguard } => {
             let target = rule.target()?;
+            if !target.permits_deletion(safeguard)? {
+                return Ok(());
+            }
             if disable {
                 set_status(&target, "disable", "inactive")?;
             }

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     Collection, Connection, Error, Invocation, Lifecycle, Name,
+    dependents::Safeguard,
     output::{self, bold},
     platform, protection,
 };
@@ -65,7 +66,12 @@ pub enum Command {
         summary: bool,
     },
     /// Delete a trigger and stop its feed
-    Delete(Trigger),
+    Delete {
+        #[command(flatten)]
+        trigger: Trigger,
+        #[command(flatten)]
+        safeguard: Safeguard,
+    },
     /// List the triggers of a namespace
     List(List),
 }
@@ -114,7 +120,7 @@ pub fn run(command: Command) -> Result<(), Error> {
             }
             get(&target, field.as_deref())
         }
-        Command::Delete(trigger) => delete(&trigger.target()?),
+        Command::Delete { trigger, safeguard } => delete(&trigger.target()?, safeguard),
         Command::List(list) => list.run(Collection::Triggers),
     }
 }
@@ -307,9 +313,13 @@ fn get(target: &Target, field: Option<&str>) -> Result<(), Error> {
     }
 }
 
-fn delete(target: &Target) -> Result<(), Error> {
+fn delete(target: &Target, safeguard: Safeguard) -> Result<(), Error> {
+    let stored: Entity = target.get()?.json()?;
+    if !target.permits_deletion(safeguard)? {
+        return Ok(());
+    }
     let mut stopped = None;
-    if let Some(feed) = feed_of(&target.get()?.json()?) {
+    if let Some(feed) = feed_of(&stored) {
         match target.client.feed(&feed, &target.name, Lifecycle::Delete, &Values::new()) {
             Ok(invocation) => stopped = Some(invocation),
             // The feed action did not get to answer, and only the trigger says which feed is still running.

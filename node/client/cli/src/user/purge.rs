@@ -21,16 +21,23 @@ pub struct Purge {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    /// List what would be removed, and remove nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     target: Target,
 }
 
 impl Purge {
     pub fn run(self) -> Result<(), CliError> {
-        let Self { namespace, yes, target } = self;
+        let Self { namespace, yes, dry_run, target } = self;
         let path = format!("/users/leftovers?namespace={}", byte_serialize(namespace.as_bytes()).collect::<String>());
         let found: Leftovers = client::get_within(&target, &path, TIMEOUT)?;
         let name = &found.namespace;
+        if dry_run {
+            let removable = if found.removable.is_empty() { "nothing".to_owned() } else { found.removable_text() };
+            return print(&target, &format!("Purging {name} would remove: {removable}\n{}", kept(&found)), &found);
+        }
         if !yes && !found.removable.is_empty() {
             let plan = format!("Purging {name} removes for good: {}\n{}", found.removable_text(), kept(&found));
             if !io::stdin().is_terminal() {

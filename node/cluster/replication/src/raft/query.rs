@@ -68,7 +68,7 @@ impl LeaderCall for QueryShard {
     fn attempt_timeout(&self) -> Duration {
         match self.query {
             Query::Kv { read: Read::Changes { .. }, .. } => LONG_POLL + ATTEMPT_TIMEOUT,
-            Query::Calls { .. } | Query::Delayed(_) => SCAN_TIMEOUT,
+            Query::Calls { .. } | Query::Delayed(_) | Query::Waiting(_) => SCAN_TIMEOUT,
             _ => ATTEMPT_TIMEOUT,
         }
     }
@@ -142,6 +142,7 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         }
         Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
         Query::Delayed(query) => Found::Delayed(reader.delayed_calls(&query)?),
+        Query::Waiting(query) => Found::Waiting(reader.waiting_work(&query)?),
         Query::Attempt { id } => Found::Count(reader.attempt_number(&id)?.map_or(0, u64::from)),
         Query::Usage(query) => Found::Usage(reader.usage(&query)?),
         Query::Incidents { namespace } => Found::Incidents(reader.incidents(Some(&namespace))?),

@@ -3,9 +3,22 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 /// Of one request.
 pub const MAX_CHANGES: usize = 1000;
+
+/// The annotations of `whisp deploy` and of `wskdeploy --managed`.
+pub const OWNER_ANNOTATIONS: [&str; 2] = [protocol::deployment::ANNOTATION, "whisk-managed"];
+
+/// The project that deployed the entity with these annotations.
+pub fn owning_project(annotations: &Map<String, Value>) -> Option<&str> {
+    let [whisp, wskdeploy] = OWNER_ANNOTATIONS;
+    match annotations.get(whisp) {
+        Some(marker) => marker["name"].as_str(),
+        None => annotations.get(wskdeploy)?["projectName"].as_str(),
+    }
+}
 
 /// All changes of one operation. An entity that is itself changed does not count as referring to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,11 +37,14 @@ pub struct Change {
     /// Without the namespace.
     pub name: String,
     pub effect: Effect,
+    /// The one version that [`Effect::DeleteVersions`] deletes, such as `0.0.3` or `r1234`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 impl Change {
     pub fn new(kind: Kind, name: impl Into<String>, effect: Effect) -> Self {
-        Self { kind, name: name.into(), effect }
+        Self { kind, name: name.into(), effect, version: None }
     }
 }
 
@@ -72,14 +88,23 @@ pub enum Effect {
     Delete,
     /// An update in place.
     Replace,
-    /// An update of a trigger whose feed is stopped and started anew.
+    /// An update of a trigger whose feed is stopped and started anew, or of a binding that then leads to another package.
     Recreate,
+    /// Deletes an action's earlier versions.
+    DeleteVersions,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dependents {
     /// The losses are first.
     pub dependents: Vec<Dependent>,
+}
+
+impl Dependents {
+    pub fn new(mut dependents: Vec<Dependent>) -> Self {
+        dependents.sort_by_key(|dependent| !dependent.loss);
+        Self { dependents }
+    }
 }
 
 /// One consequence of a change.
@@ -132,11 +157,13 @@ impl Dependent {
 
     /// The loss of `count` delayed calls of the action `called`, if the thing is deleted.
     pub fn delayed_calls(kind: Kind, name: impl Into<String>, called: &str, count: u64) -> Self {
+        let name: String = name.into();
+        let of_called = if called == name { String::new() } else { format!(" of {called}") };
         let text = match count {
-            1 => "1 delayed call would fail when it is due".to_owned(),
-            _ => format!("{count} delayed calls would fail when they are due"),
+            1 => format!("1 delayed call{of_called} would fail when it is due"),
+            _ => format!("{count} delayed calls{of_called} would fail when they are due"),
         };
-        let remedy = format!("see `whisp activation delayed {called}`");
+        let remedy = format!("wait, or cancel with `whisp activation cancel --all {called} --delayed`");
         Self::loss(kind, name, Reason::DelayedCalls, text).with_count(count).with_remedy(remedy)
     }
 

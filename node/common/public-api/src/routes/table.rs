@@ -108,6 +108,7 @@ routes! {
     }
 
     // Work that has not ended, or has failed.
+    "/dependents" { POST FindDependents: Viewer, Unaudited, Local; }
     "/active-activations" { GET ListActive: Viewer, Unaudited, Local; }
     "/activations/{activationId}/cancel" { POST CancelActivation: Deployer, Audited, Local; }
     "/activations/{activationId}/retry" { POST RetryActivation: Deployer, Audited, Local; }

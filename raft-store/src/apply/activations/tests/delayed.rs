@@ -5,12 +5,16 @@ use std::sync::Arc;
 use protocol::{
     delay::{AcceptDelayed, DelayOp, DelayReply, DelayedQuery, DelayedSelection, DelayedSize, LEVEL, MAX_DELAY_MS},
     usage::DAY_MS,
+    waiting::{WaitingQuery, WaitingSelection},
 };
 
 use super::*;
 use crate::{
     key_spaces::{DelayTimers, DelayedCalls, DelayedQueues},
-    query::delayed::{due, page},
+    query::{
+        delayed::{due, page},
+        waiting::page_within,
+    },
 };
 
 const NO_LIMIT: DelayedSize = DelayedSize { count: u64::MAX, bytes: u64::MAX };
@@ -57,6 +61,21 @@ fn waiting(shard: &Shard) -> (Vec<ActivationId>, DelayedSize) {
 fn assert_nothing_is_left(shard: &Shard) {
     let spaces = [DelayedCalls::NUMBER, DelayedQueues::NUMBER, DelayTimers::NUMBER];
     assert_eq!(shard.state.0.keys().find(|key| spaces.contains(&key[0])), None);
+}
+
+#[test]
+fn the_pages_of_a_count_have_every_call_once() {
+    let mut shard = raised();
+    (0..5).for_each(|n| _ = shard.run(&delay(id_at(NOW + HOUR, n))));
+    let mut query = WaitingQuery { namespace: namespace(), selection: WaitingSelection::DelayedNames, after: None };
+    let mut counts = Vec::new();
+    loop {
+        let page = page_within(&shard.state, &query, 2).unwrap();
+        counts.extend(page.counts.into_iter().map(|(_, count)| count));
+        let Some(next) = page.next else { break };
+        query.after = Some(next);
+    }
+    assert_eq!(counts, [2, 2, 1]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use whisp_public_api::bodies::{
     Received,
     apps::AppStats,
+    dependents::{Change, Effect},
     stats::{CallStats, StatsSource, VersionFigures},
     versions::{DeletedVersions, RestoredVersion, RollbackRequest, VersionSummary},
 };
@@ -18,6 +19,7 @@ use crate::{
         entity::{Entity, Target},
         table::{cell, print_table, time_cell},
     },
+    dependents::Safeguard,
     output::{self, bold},
 };
 
@@ -37,6 +39,8 @@ pub struct History {
     /// Delete all earlier versions
     #[arg(long, conflicts_with = "since")]
     clear: bool,
+    #[command(flatten)]
+    safeguard: Safeguard,
     #[command(flatten)]
     connection: Connection,
 }
@@ -60,7 +64,9 @@ impl History {
     pub fn run(self) -> Result<(), Error> {
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         if self.clear || self.delete.is_some() {
-            return delete(&target, self.delete);
+            let change = Change { version: self.delete.clone(), ..target.change(Effect::DeleteVersions) };
+            let is_permitted = target.permits(self.safeguard, "delete versions of", change)?;
+            return if is_permitted { delete(&target, self.delete) } else { Ok(()) };
         }
         let versions = with_stats(&target, time::ago(self.since))?;
         if target.json {

@@ -4,10 +4,11 @@ use clap::Subcommand;
 use whisp_public_api::bodies::{
     Received,
     apis::{ApiKey, NewApiKey},
+    dependents::{Dependent, Kind, Reason},
 };
 
 use crate::commands::table::{cell, print_table, time_cell};
-use crate::{Connection, DEFAULT_NAMESPACE, Error, Route, output};
+use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -46,6 +47,24 @@ impl KeysOf {
     fn route(&self) -> Route {
         let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "apikeys"]).query("api", &self.api);
         self.owner.iter().fold(route, |route, owner| route.query("owner", owner))
+    }
+}
+
+/// What the deletion of `api` does to its keys, which cannot be issued again.
+pub(super) fn loss(client: &Client, api: &str) -> Option<Dependent> {
+    let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "apikeys"]).query("api", api);
+    match client.list_all(&route).map(|keys| keys.len()) {
+        Ok(0) => None,
+        Ok(count) => {
+            let text = format!("{count} key{} would stop working for good", if count == 1 { "" } else { "s" });
+            let loss = Dependent::loss(Kind::Api, api, Reason::References, text).with_count(count as u64);
+            Some(loss.with_remedy(format!("see `whisp api key list {api}`")))
+        }
+        // The host has no keys, or the deletion fails for the same reason.
+        Err(error) if matches!(error.status(), Some(400..=405)) => None,
+        Err(error) => {
+            Some(Dependent::loss(Kind::Api, api, Reason::Unchecked, format!("its keys cannot be read: {error}")))
+        }
     }
 }
 
