@@ -1,9 +1,6 @@
 //! Restores an action with its canary, and takes the abandoned version out of its history.
 
-use whisp_client::{
-    Error, Name,
-    build::{BUILT_ANNOTATION, BuildRequest},
-};
+use whisp_client::{Error, Name, build::BuildRequest};
 use whisp_plan::BuildNeed;
 use whisp_public_api::bodies::versions::VersionSummary;
 use whisp_public_api::bodies::versions::{CanaryRequest, RollbackRequest};
@@ -43,12 +40,14 @@ impl ActionSnapshot {
             None if step.is_app => {
                 return Err(Error::Failed("its previous version was not kept; deploy that again".to_owned()));
             }
-            // Another build could install other packages.
-            Some(kept) if self.stored.annotation_map().contains_key(BUILT_ANNOTATION) => {
+            // A rollback needs no build, and pushes no version out of the history.
+            Some(kept) => {
                 self.roll_back(host, kept)?;
+                // The update that brings back the version number would push one out, unless these go first.
+                self.delete_new_versions(host)?;
                 host.client.put(&route, &self.body(&current))?;
             }
-            _ => {
+            None => {
                 let mut body = self.body(&current);
                 body["exec"] = self.stored.exec.clone();
                 BuildRequest::new(BuildNeed::Nothing).put(&host.client, &route, &body, &mut Vec::new())?;
