@@ -11,7 +11,7 @@ require('./harness').run(async ({ page, open, key, api, until, screenshot }) => 
   const [VERSION, TRAFFIC, RUNS] = [0, 3, 4];
 
   const exec = (n) => ({ kind: 'nodejs:default', code: `function main() { return { n: ${n} }; }` });
-  await api('PUT', 'actions/a', { exec: exec(1) });
+  await api('PUT', 'actions/a', { exec: exec(1), annotations: [{ key: 'keep-versions', value: 0 }] });
   await api('POST', 'actions/a?blocking=true', {});
   await open('/actions/a?tab=versions');
   await signIn(page, key);

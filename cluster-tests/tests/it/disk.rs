@@ -183,7 +183,8 @@ fn delete_and_collect(node: &mut TestNode) {
     wait::until(SOON, "room to be reserved", || node.data_dir().join("store/reserve").exists());
     let code = |version: usize| format!("const main = () => ({{}}) // {version} {}", "x".repeat(2 << 20));
     let update = |name: &str, query: &str, code: String| {
-        let body = json!({ "exec": { "kind": "nodejs:default", "code": code } });
+        let without_history = json!([{ "key": "keep-versions", "value": 0 }]);
+        let body = json!({ "exec": { "kind": "nodejs:default", "code": code }, "annotations": without_history });
         api.put(&format!("/actions/{name}?overwrite=true{query}"), &body).expect(200);
     };
     for version in 0..8 {

@@ -31,6 +31,48 @@ fn run(api: &Api, query: &str) -> [Value; 2] {
 }
 
 #[test]
+fn the_default_history_shows_weak_keys_nothing_and_is_encrypted_with_the_next_update() {
+    let mut node = TestNode::start(program(), with_config(RELAXED));
+    let with_password = |password: &str| json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "parameters": [{ "key": "code", "value": password }] });
+    let update = |api: &Api, body: &Value| api.put("/actions/a?overwrite=true", body).expect(200);
+    for password in ["first", "second"] {
+        update(&node.api(), &with_password(password));
+    }
+    let invoker = Api::new(node.address(), &node.api().create_key("invoker", "invoker"));
+    for (version, status) in [("0.0.1", 403), ("0.0.2", 200)] {
+        invoker.get(&format!("/actions/a?version={version}")).expect(status);
+        invoker.post(&format!("/actions/a?blocking=true&version={version}"), &json!({})).expect(status);
+    }
+
+    node.stop();
+    node.configure(&format!(
+        "parameter_storage = {{ current = 'aes-128', keys.aes-128 = '{}==' }}\n{RELAXED}",
+        "A".repeat(22)
+    ));
+    node.start_again();
+    let api = node.api();
+    update(&api, &with_password("third"));
+    for (version, password) in [("0.0.1", "first"), ("0.0.2", "second")] {
+        assert_eq!(
+            api.get(&format!("/actions/a?version={version}")).expect(200)["parameters"][0]["encryption"],
+            "aes-128"
+        );
+        assert_eq!(run(&api, &format!("&version={version}")), [password; 2]);
+    }
+    update(&api, &json!({ "annotations": [{ "key": "keep-versions", "value": 5 }] }));
+    invoker.get("/actions/a?version=0.0.1").expect(200);
+}
+
+#[test]
+fn the_setting_turns_the_default_history_off() {
+    let node = TestNode::start(program(), with_config(&format!("versions.keep = 0\n{RELAXED}")));
+    for label in ["old", "new"] {
+        node.api().put("/actions/a?overwrite=true", &returning(label, 0)).expect(200);
+    }
+    node.api().post("/versions/a", &json!({})).expect(409);
+}
+
+#[test]
 fn a_backup_holds_history_and_a_rollback_uses_the_current_key() {
     let program = program();
     let config = |current: &str, ids: &[&str]| {
