@@ -127,6 +127,20 @@ fn json_and_forms_reach_the_action() {
 }
 
 #[test]
+fn the_query_and_every_value_of_a_header_reach_the_action() {
+    let node = start();
+    let (api, (_, url)) = (node.api(), create(&node, "order", &json!({ "headers": "x-tag" })));
+    let sent = [JSON, JSON, ("X-Tag", "a"), ("X-Tag", "b")];
+    let fire = post(&format!("{url}?item=jam&n=1&n=%32"), &sent, r#"{"item": "tea"}"#).activation_id();
+    let action = &rule_activations(&api.record(&fire, TIMEOUT))["feed-handler"];
+    let arguments = api.record(action, TIMEOUT)["response"]["result"].take();
+    assert_eq!(
+        [&arguments["item"], &arguments["__ow_query"], &arguments["__ow_headers"]["x-tag"]],
+        ["tea", "item=jam&n=1&n=%32", "a, b"]
+    );
+}
+
+#[test]
 fn every_miss_gets_the_same_answer() {
     let node = start();
     let (feed, url) = create(&node, "order", &json!({}));

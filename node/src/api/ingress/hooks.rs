@@ -24,7 +24,7 @@ use crate::api::{
     request::{
         body::Body,
         error::ApiError,
-        extract::{header_members, percent_decoded},
+        extract::{all_values, header_members, percent_decoded},
         respond,
     },
 };
@@ -85,10 +85,13 @@ async fn deliver(
 
     let namespace = &trigger.path.namespace;
     let limit = state.entities.limits(namespace).await?.sizes.payload.min(ByteSize(MAX_PAYLOAD as u64));
-    let headers: Headers =
-        header_members(request.headers()).map(|(name, value)| (name.to_owned(), value.into_owned())).collect();
+    let headers: Headers = header_members(request.headers())
+        .map(|(name, last)| (name.to_owned(), all_values(request.headers(), name).unwrap_or_else(|| last.into_owned())))
+        .collect();
+    let query = request.query_string().to_owned();
     let body = body.bytes(namespace, limit).await?;
-    let (received, _permit) = body.decode(move |body| Ok(endpoint.receive(&headers, &body.bytes, received_ms))).await?;
+    let (received, _permit) =
+        body.decode(move |body| Ok(endpoint.receive(&headers, &query, &body.bytes, received_ms))).await?;
     match &received {
         Err(Rejection::Signature(cause)) => services.signatures.report(&state.groups, &trigger, Some(cause)),
         Ok(Received::Event { .. }) => services.signatures.report(&state.groups, &trigger, None),

@@ -77,6 +77,20 @@ pub fn header_members(headers: &HeaderMap) -> impl Iterator<Item = (&str, Cow<'_
     received.chain(traceparent)
 }
 
+/// The values of the header `name` as one list (RFC 9110, 5.3), if it is repeated. Some headers are no lists, and of those
+/// that describe the client, only the last value comes from a proxy.
+pub fn all_values(headers: &HeaderMap, name: &str) -> Option<String> {
+    headers.get_all(name).nth(1)?;
+    let separator = match name {
+        "authorization" | "content-type" | "traceparent" | "forwarded" | "x-real-ip" => return None,
+        _ if name.starts_with("x-forwarded-") => return None,
+        "cookie" => "; ",
+        _ => ", ",
+    };
+    let values = headers.get_all(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+    Some(Vec::from_iter(values).join(separator))
+}
+
 impl Call {
     /// Runs `read` once it is the turn of the caller's namespace. See [`BodyBudget::limit_read`].
     pub async fn limit_read<T>(&self, shard: Option<protocol::ShardId>, read: impl Future<Output = T>) -> T {

@@ -109,7 +109,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`Rejection`].
-    pub fn receive(&self, headers: &Headers, body: &[u8], now_ms: u64) -> Result<Received, Rejection> {
+    pub fn receive(&self, headers: &Headers, query: &str, body: &[u8], now_ms: u64) -> Result<Received, Rejection> {
         let scheme = self.scheme();
         if scheme == Some(Scheme::Slack) && is_ssl_check(body) {
             return Ok(Received::Ping);
@@ -155,6 +155,7 @@ impl Endpoint {
         if delivery_id.as_ref().is_some_and(|id| id.len() > MAX_DELIVERY_ID) {
             return Err(Rejection::Malformed(format!("The delivery id is longer than {MAX_DELIVERY_ID} bytes.")));
         }
+        payload.add_query(query);
         let passed = headers.iter().filter(|(name, _)| self.passes(name));
         Ok(Received::Event { payload: payload.finish(passed)?, delivery_id, redirect })
     }

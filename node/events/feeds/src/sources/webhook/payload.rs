@@ -84,6 +84,11 @@ impl Payload {
         self.members.retain(|(key, _)| key != name);
     }
 
+    /// Adds the query as text. No signature covers it, so its fields must not pass for those of the body.
+    pub(super) fn add_query(&mut self, query: &str) {
+        self.members.extend((!query.is_empty()).then(|| ("__ow_query".to_owned(), RawJson::string(query))));
+    }
+
     /// The JSON object, with `headers` as `__ow_headers`.
     pub(super) fn finish<'a>(
         self,

@@ -39,7 +39,7 @@ fn headers(pairs: &[(&str, &str)]) -> Headers {
 }
 
 fn receive(endpoint: &Endpoint, pairs: &[(&str, &str)], body: impl AsRef<[u8]>) -> Result<Received, Rejection> {
-    endpoint.receive(&headers(pairs), body.as_ref(), NOW_SECONDS * 1000)
+    endpoint.receive(&headers(pairs), "", body.as_ref(), NOW_SECONDS * 1000)
 }
 
 /// The payload without its headers, and the delivery id.
@@ -217,7 +217,7 @@ fn a_slack_command_is_valid_for_five_minutes() {
     let deliver = |timestamp, digest: &str, now_seconds: u64| {
         let signature = format!("v0={digest}");
         let sent = [FORM, ("x-slack-request-timestamp", timestamp), ("x-slack-signature", &signature)];
-        endpoint.receive(&headers(&sent), body.as_bytes(), now_seconds * 1000)
+        endpoint.receive(&headers(&sent), "", body.as_bytes(), now_seconds * 1000)
     };
     let (payload, id) = event(deliver("1531420618", digest, NOW_SECONDS + 300));
     assert_eq!((&payload["command"], payload.get("token")), (&json!("/webhook-collect"), None));
@@ -260,7 +260,7 @@ fn a_standard_webhook_signs_its_id_and_time() {
                 let sent = [("id", id), ("timestamp", "1531420618"), ("signature", signature)];
                 let mut all = headers(&[JSON, ("idempotency-key", "not signed")]);
                 all.extend(sent.map(|(name, value)| (format!("{prefix}-{name}"), value.to_owned())));
-                endpoint.receive(&all, body.as_bytes(), now_seconds * 1000)
+                endpoint.receive(&all, "", body.as_bytes(), now_seconds * 1000)
             };
             for signatures in [SIGNED, &format!("v1a,AAAA v1,AAAA {SIGNED}")] {
                 assert_eq!(event(deliver("msg_1", signatures, EVENT, NOW_SECONDS + 300)).1.as_deref(), Some("msg_1"));
@@ -285,7 +285,7 @@ fn a_stripe_event_is_identified_by_its_signed_id() {
     const SIGNED: &str = "v1=ed5b407208121325b7138f2d848b20699b5cc417c117334d80ad8a4acbd17f3b";
     let endpoint = endpoint(json!({ "signature": "stripe", "secret": "whsec_tea" }));
     let deliver = |header: String, body: &str, now_seconds: u64| {
-        endpoint.receive(&headers(&[JSON, ("stripe-signature", &header)]), body.as_bytes(), now_seconds * 1000)
+        endpoint.receive(&headers(&[JSON, ("stripe-signature", &header)]), "", body.as_bytes(), now_seconds * 1000)
     };
     for others in ["", "v1=00,v0=00,"] {
         let received = deliver(format!("t=1531420618,{others}{SIGNED}"), EVENT, NOW_SECONDS + 300);
