@@ -36,17 +36,20 @@ fn messages_fire_once_in_the_shapes_of_openwhisk() {
     // Messages that cannot fire leave a record each, and their neighbours fire.
     let oversized = "x".repeat(2_000_000);
     let input = [br#"k1={"id":1}"#, &b"k2=\xff"[..], oversized.as_bytes(), b"not JSON", b"k3=", b""].join(&b'\n');
-    kafka.produce("orders", &["-p", "0", "-K", "=", "-Z"], &input);
-    let expected = [
+    kafka.produce("orders", &["-p", "0", "-K", "=", "-Z", "-H", "tag=a", "-H", "tag=b"], &input);
+    let mut expected = [
         json!({ "value": { "id": 1 }, "topic": "orders", "partition": 0, "offset": 1, "key": "k1" }),
-        json!({ "value": "\"not JSON\"", "topic": "orders", "partition": 0, "offset": 4, "key": null }),
+        json!({ "value": "not JSON", "topic": "orders", "partition": 0, "offset": 4, "key": null }),
         json!({ "value": null, "topic": "orders", "partition": 0, "offset": 5, "key": "k3" }),
     ];
+    for message in &mut expected {
+        message["headers"] = json!([{ "key": "tag", "value": "a" }, { "key": "tag", "value": "b" }]);
+    }
     assert_eq!(wait_for_messages(&feed, 3), expected);
     let mut failures = feed.wait_for_failures(2);
     failures.sort();
     assert!(failures[0].contains("offset 2 of partition 0") && failures[0].contains("not UTF-8"), "{failures:?}");
-    assert!(failures[1].contains("offset 3 of partition 0") && failures[1].contains("2000000 bytes"), "{failures:?}");
+    assert!(failures[1].contains("offset 3 of partition 0") && failures[1].contains("2000008 bytes"), "{failures:?}");
 
     // More than one payload holds.
     kafka.produce_numbers("orders", 0..15_000);

@@ -16,7 +16,7 @@ use rdkafka::{
 use super::{
     config::Config,
     inspector::{Errors, c_name, create, partition_list},
-    native::cached_end_offset,
+    native::{cached_end_offset, headers},
     payload::{Full, Payload},
     position::Offsets,
 };
@@ -125,7 +125,7 @@ impl Assignment {
                     let partition = usize::try_from(message.partition()).ok();
                     let next = partition.and_then(|partition| pending.position.next.get_mut(partition));
                     let Some(next) = next.filter(|next| **next <= message.offset()) else { continue };
-                    if let Err(Full) = pending.payload.push(&message) {
+                    if let Err(Full) = pending.payload.push(&message, &headers(&message)) {
                         pending.overflow = Some(message);
                         return Ok(Filled::Full);
                     }

@@ -1,8 +1,29 @@
-//! Two librdkafka calls that the `rdkafka` crate does not wrap.
+//! The librdkafka calls that the `rdkafka` crate does not wrap, or not for every input.
 
-use std::{ffi::CStr, marker::PhantomData, ptr, time::Duration};
+use std::{ffi::CStr, marker::PhantomData, ptr, slice, time::Duration};
 
-use rdkafka::{ClientContext, bindings as sys, client::Client, types::RDKafkaErrorCode};
+use rdkafka::{ClientContext, bindings as sys, client::Client, message::BorrowedMessage, types::RDKafkaErrorCode};
+
+/// A header's name, and its value unless that is null.
+pub(super) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The headers of `message` in their order. The crate's own accessor panics on a name that is not UTF-8.
+pub(super) fn headers<'a>(message: &'a BorrowedMessage<'_>) -> Vec<Header<'a>> {
+    let (mut list, mut headers) = (ptr::null_mut(), Vec::new());
+    let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);
+    let ok = sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR;
+    // SAFETY: the message owns the list with its names and values, and each pointer is read only after a successful call.
+    unsafe {
+        if sys::rd_kafka_message_headers(message.ptr(), &raw mut list) != ok {
+            return headers;
+        }
+        while sys::rd_kafka_header_get_all(list, headers.len(), &raw mut name, &raw mut value, &raw mut size) == ok {
+            let bytes = (!value.is_null()).then(|| slice::from_raw_parts(value.cast::<u8>(), size));
+            headers.push((CStr::from_ptr(name).to_bytes(), bytes));
+        }
+    }
+    headers
+}
 
 /// What a broker knows about a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
