@@ -5,8 +5,11 @@ use cluster_tests::{
     client::{ActionOptions, Api, rule_activations},
     maps,
     node::{Options, TestNode, program},
+    wait,
 };
 use serde_json::{Value, json};
+
+use crate::flows::fixture;
 
 const CODE: &str = "function main({ host, table, password }) {
     console.log('connecting with ' + password);
@@ -116,6 +119,28 @@ fn a_caller_who_may_not_read_a_credential_cannot_redirect_it() {
     }
     check_stored_input(&owner, &invoker);
     check_secret(&owner, &invoker);
+}
+
+#[test]
+fn queued_work_that_repeats_a_parameter_survives_its_change() {
+    let node = TestNode::start(program(), fixture::small_node());
+    let (owner, steps) = (node.api(), fixture::Steps::new());
+    let invoker = Api::new(node.address(), &owner.create_key("caller", "invoker"));
+    let put = |host: &str| {
+        let parameters = Some(pairs(&json!({ "host": host, "password": format!("of {host}") })));
+        let options = ActionOptions { parameters, memory_mb: Some(fixture::LARGE), ..ActionOptions::default() };
+        owner.put_action("query", "nodejs:20", "echo", options);
+    };
+    put("old");
+    steps.put_held(&owner, "blocker", fixture::LARGE);
+    owner.fire("blocker", &json!({}));
+    wait::until(TIMEOUT, "the node to be full", || node.busy("blocker") == 1);
+    let [repeat, redirect] = ["old", "mine"].map(|host| invoker.fire("query", &json!({ "host": host })));
+    put("new");
+    steps.release("blocker");
+    let result = result_of(&owner, &repeat);
+    assert_eq!([&result["host"], &result["password"]], ["old", "of old"], "{result}");
+    assert_refused(&result_of(&owner, &redirect));
 }
 
 fn bind(api: &Api, parameters: &Value) {

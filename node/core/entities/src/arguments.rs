@@ -116,7 +116,7 @@ impl ResolvedAction {
         for (key, value) in members.iter() {
             if let Some(place) = self.places.get(key) {
                 given[*place] = Some(value.get());
-                is_rewritten |= parameters[*place].init || self.needs_mark(key, value.get());
+                is_rewritten = true;
             }
         }
 
@@ -130,7 +130,7 @@ impl ResolvedAction {
                 Some(value) if parameter.init => {
                     init_env.push((parameter.key.to_string(), environment_text(value)));
                 }
-                None => run.raw(&parameter.key, parameter.value.as_str()),
+                None => self.write_parameter(&mut run, &parameter.key, parameter.value.as_str()),
                 Some(_) => {}
             }
         }
@@ -246,7 +246,7 @@ mod tests {
     fn the_payload_lies_over_the_parameters() {
         let action = resolved(r#"[{"key":"a","value":{"deep":1}},{"key":"b","value":null}]"#, "[]");
         assert_eq!(action.arguments("{}").unwrap().run.as_str(), r#"{"a":{"deep":1},"b":null}"#);
-        assert_eq!(action.arguments(r#"{ "a":[ 2 ]}"#).unwrap().run.as_str(), r#"{"b":null,"a":[ 2 ]}"#);
+        assert_eq!(action.arguments(r#"{ "a":[ 2 ]}"#).unwrap().run.as_str(), r#"{"b":null,"a": [ 2 ]}"#);
         let untouched = r#"{ "x" : 1.0 }"#;
         assert_eq!(resolved("[]", "[]").arguments(untouched).unwrap().run.as_str(), untouched);
     }
@@ -300,7 +300,7 @@ mod tests {
         };
         let env = |text: &str| vec![("i".to_owned(), text.to_owned())];
         assert_eq!(run(r#"{"c":9}"#), (r#"{"c":9}"#.into(), r#"{"a":{"x":1},"b":2,"c":9}"#.into(), env("[3]")));
-        assert_eq!(run(r#"{"a":7}"#), (r#"{"a":7}"#.into(), r#"{"b":2,"a":7}"#.into(), env("[3]")));
+        assert_eq!(run(r#"{"a":7}"#), (r#"{"a": 7}"#.into(), r#"{"b":2,"a": 7}"#.into(), env("[3]")));
         assert_eq!(run(r#"{"i":"given"}"#), ("{}".into(), r#"{"a":{"x":1},"b":2}"#.into(), env("given")));
         assert_eq!(action.run_arguments(&keyring, "[1]").unwrap(), "[1]", "of a sequence's step");
 

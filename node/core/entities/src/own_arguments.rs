@@ -1,14 +1,52 @@
 //! Recovers the caller's own arguments from merged ones, for work that is stored without its action's parameters.
 //!
 //! The node that stores a forwarded call has only the merged text, and released messages cannot gain a field. The text
-//! itself therefore tells the two apart: a parameter is written as `"key":value`, and a caller's equal argument as
-//! `"key": value`. An action with credentials marks every argument that names a parameter in this way, so that the two can be told
-//! apart even after its parameters have changed.
+//! itself therefore says who has set each member, by the white space before its value. That [`Setter`] stays known after
+//! the parameters have changed.
 
-use protocol::json::{Members, ObjectWriter};
+use protocol::json::{Members, ObjectWriter, compact};
 use raft_store::mistakes::{self, Regression};
 
 use crate::resolved::ResolvedAction;
+
+/// Who has set a member of merged arguments. It tells nothing about a name that was no parameter at the merge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setter {
+    /// `"key":value`
+    Parameter,
+    /// Another namespace's binding, in place of the provider's value.
+    ForeignBinding,
+    /// The caller, with the value that the merge would have written anyway.
+    RepeatingCaller,
+    Caller,
+}
+
+impl Setter {
+    /// `value` is a slice of `merged`.
+    pub fn of(merged: &str, value: &str) -> Self {
+        match merged.as_bytes()[..value.as_ptr().addr() - merged.as_ptr().addr()] {
+            [.., b':'] => Self::Parameter,
+            [.., b':', b'\r'] => Self::ForeignBinding,
+            [.., b':', b'\t'] => Self::RepeatingCaller,
+            _ => Self::Caller,
+        }
+    }
+
+    pub fn is_caller(self) -> bool {
+        matches!(self, Self::RepeatingCaller | Self::Caller)
+    }
+
+    fn write(self, merged: &mut ObjectWriter, key: &str, value: &str) {
+        let text = merged.value(key);
+        text.push_str(match self {
+            Self::Parameter => "",
+            Self::ForeignBinding => "\r",
+            Self::RepeatingCaller => "\t",
+            Self::Caller => " ",
+        });
+        text.push_str(value);
+    }
+}
 
 impl ResolvedAction {
     /// `merged` without the parameters that this action added to it. `None` if it can hold none.
@@ -21,8 +59,7 @@ impl ResolvedAction {
         let members = Members::parse(merged).ok()?;
         let mut own = ObjectWriter::new(String::with_capacity(merged.len()));
         for (key, value) in members.iter() {
-            let is_parameter = self.is_default(key, value.get()) && !Self::is_marked_own(merged, value.get());
-            if !is_parameter {
+            if !self.is_default(key, value.get()) || Setter::of(merged, value.get()).is_caller() {
                 own.raw(key, value.get());
             }
         }
@@ -31,25 +68,27 @@ impl ResolvedAction {
 
     /// Adds a caller's argument to `merged` so that [`Self::own_arguments`] keeps it.
     pub(crate) fn write_own(&self, merged: &mut ObjectWriter, key: &str, value: &str) {
-        let text = merged.value(key);
-        if self.needs_mark(key, value) && !mistakes::has(Regression::DropsArgumentsEqualToDefaults) {
-            text.push(' ');
+        if !self.places.contains_key(key) || mistakes::has(Regression::DropsArgumentsEqualToDefaults) {
+            return merged.raw(key, value);
         }
-        text.push_str(value);
+        let repeats = self.is_default(key, &compact(value)) && !self.guard.protects(key) && !self.is_rebound(key);
+        let setter = if repeats { Setter::RepeatingCaller } else { Setter::Caller };
+        setter.write(merged, key, value);
     }
 
-    /// Whether a caller's argument could be taken for a parameter without its mark.
-    pub(crate) fn needs_mark(&self, key: &str, value: &str) -> bool {
-        self.is_default(key, value) || self.has_credentials() && self.places.contains_key(key)
-    }
-
-    /// Whether `value`, a slice of `merged`, has the mark of a caller's argument.
-    pub(crate) fn is_marked_own(merged: &str, value: &str) -> bool {
-        !merged[..value.as_ptr().addr() - merged.as_ptr().addr()].ends_with(':')
+    /// Adds the value of the parameter `key` to `merged`.
+    pub(crate) fn write_parameter(&self, merged: &mut ObjectWriter, key: &str, value: &str) {
+        let setter = if self.is_rebound(key) { Setter::ForeignBinding } else { Setter::Parameter };
+        setter.write(merged, key, value);
     }
 
     /// Whether the parameter `key` has the JSON text `value`.
     pub(crate) fn is_default(&self, key: &str, value: &str) -> bool {
         self.places.get(key).is_some_and(|place| self.parameters.0[*place].value.as_str() == value)
+    }
+
+    /// Whether another namespace's binding replaces the provider's value of `key`.
+    fn is_rebound(&self, key: &str) -> bool {
+        self.sharing.replaced.contains_key(key) && !self.is_own_code_of(&self.action.path.namespace)
     }
 }

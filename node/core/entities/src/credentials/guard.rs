@@ -15,7 +15,7 @@ use protocol::{
 };
 
 use super::is_credential;
-use crate::{arguments::environment_text, encryption::Keyring, resolved::ResolvedAction};
+use crate::{arguments::environment_text, encryption::Keyring, own_arguments::Setter, resolved::ResolvedAction};
 
 /// The credentials of a resolved action.
 #[derive(Clone, Default)]
@@ -111,6 +111,11 @@ impl CredentialGuard {
         !self.has_secrets && self.of_home.is_empty() && self.of_binding.is_empty()
     }
 
+    /// Whether the parameter `name` is a credential.
+    pub fn protects(&self, name: &str) -> bool {
+        self.of_home.iter().chain(&self.of_binding).any(|credential| credential == name)
+    }
+
     /// A credential of the action's own namespace that `given` does not replace.
     fn in_effect_of_home(&self, given: &[Given<'_>]) -> Option<InEffect> {
         if self.has_secrets { Some(InEffect::Secrets) } else { in_effect(&self.of_home, given) }
@@ -136,7 +141,10 @@ impl MergedCall<'_> {
             return Err(CredentialOverride { credential, name: name.clone(), is_variable, is_of_binding: true });
         }
         let is_provided = |name: &str| !sharing.binding_keys.contains(name) || sharing.replaced.contains_key(name);
-        match given.iter().find(|given| is_provided(given.name) && self.overrides(given)) {
+        // The binding may have changed since the merge, and so no longer show what it has set.
+        let of_binding =
+            Given::all(&members).filter(|it| Setter::of(self.arguments, it.value) == Setter::ForeignBinding);
+        match given.into_iter().chain(of_binding).find(|given| is_provided(given.name) && self.overrides(given)) {
             Some(given) => Err(given.refusal(credential)),
             None => Ok(()),
         }
@@ -164,11 +172,11 @@ impl MergedCall<'_> {
     }
 
     /// The arguments may have been merged with earlier parameters, so only their marks tell which ones are the caller's.
-    /// An action without credentials marks only those that equal a parameter.
+    /// Release 0.7 marks only those that equal a parameter.
     fn given<'m>(&'m self, members: &'m Members<'_>) -> Vec<Given<'m>> {
         let action = self.action;
         let is_own = |given: &Given<'_>| {
-            ResolvedAction::is_marked_own(self.arguments, given.value)
+            Setter::of(self.arguments, given.value).is_caller()
                 || action.parameter(given.name).is_none()
                 || action.guard.is_empty() && !action.is_default(given.name, given.value)
         };
@@ -176,13 +184,16 @@ impl MergedCall<'_> {
         Given::all(members).filter(is_own).chain(variables).collect()
     }
 
-    /// A credential or a variable cannot be repeated, because the answer would confirm a guess.
+    /// A credential or a variable cannot be repeated, because the answer would confirm a guess. A value that was a
+    /// repeat at the merge still is one, because the work would have that value without the caller.
     fn overrides(self, given: &Given<'_>) -> bool {
         let guard = &self.action.guard;
         let Some(parameter) = self.action.parameter(given.name).filter(|it| !it.value.is_null()) else { return false };
-        given.is_variable
-            || guard.decrypted.get(given.name).unwrap_or(&parameter.value).as_str() != compact(given.value)
-            || guard.of_home.iter().chain(&guard.of_binding).any(|name| name == given.name)
+        let is_repeat = || {
+            guard.decrypted.get(given.name).unwrap_or(&parameter.value).as_str() == compact(given.value)
+                || Setter::of(self.arguments, given.value) == Setter::RepeatingCaller
+        };
+        given.is_variable || guard.protects(given.name) || !is_repeat()
     }
 }
 

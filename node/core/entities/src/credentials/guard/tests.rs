@@ -102,7 +102,7 @@ fn an_action_without_credentials_is_merged_and_overridden_as_in_openwhisk() {
     let check = |call: MergedCall<'_>| call.check_foreign().and(call.check_restricted(None));
     assert_eq!(refused((&provided, &json!({ "host": "bound" })), OTHER, payload, check), None);
     let action = resolved(&provided, &Value::Null, &Keyring::default());
-    assert_eq!(action.arguments(payload).unwrap().run.as_str(), r#"{"password":"","host":"mine"}"#);
+    assert_eq!(action.arguments(payload).unwrap().run.as_str(), r#"{"password":"","host": "mine"}"#);
     assert!(!action.reserves("host", false));
 }
 
@@ -159,9 +159,39 @@ fn parameters_that_have_changed_since_the_merge_are_not_the_callers() {
     let version = |parameters| resolved(&parameters, &Value::Null, &Keyring::default());
     let before = version(json!({ "host": "old", "password": "old" }));
     let (action, namespace) = (&version(json!({ "host": "new", "password": "new", "token": "t" })), &name(OTHER));
-    for (payload, is_allowed) in [("{}", true), (r#"{"host":"mine","token":"own"}"#, false)] {
+    let without_credentials = version(json!({ "host": "old" }));
+    for (before, payload, is_allowed) in [
+        (&before, "{}", true),
+        (&before, r#"{"host":"old"}"#, true),
+        (&before, r#"{"host":"mine","token":"own"}"#, false),
+        (&before, r#"{"host":"old","host":"mine"}"#, false),
+        (&before, "{\"host\":\t\"mine\"}", false),
+        (&before, r#"{"password":"old"}"#, false),
+        (&without_credentials, r#"{"host":"old"}"#, true),
+        (&without_credentials, r#"{"host":"mine"}"#, false),
+        (&without_credentials, "{\"host\":\t\"mine\"}", false),
+    ] {
         let merged = before.arguments(payload).unwrap().run;
         let call = MergedCall { action, namespace, arguments: merged.as_str(), variables: &[] };
         assert_eq!(call.check_foreign().is_ok(), is_allowed, "{payload}");
+    }
+}
+
+#[test]
+fn a_binding_that_changes_after_the_merge_does_not_redirect_a_credential() {
+    let (provided, namespace) = (json!({ "host": "db", "table": null, "TOKEN": "t" }), &name(OTHER));
+    let version = |bound: &Value| resolved(&provided, bound, &Keyring::default());
+    let action = &version(&json!({}));
+    for (bound, payload, is_allowed) in [
+        (json!({ "host": "db", "table": "t" }), "{}", true),
+        (json!({ "host": "mine" }), "{}", false),
+        (json!({ "host": "mine", "TOKEN": "own" }), "{}", false),
+        (json!({ "host": "mine", "TOKEN": "own" }), r#"{"host":"mine"}"#, false),
+    ] {
+        let before = version(&bound);
+        let merged = before.arguments(payload).unwrap().run;
+        assert_eq!(before.own_arguments(merged.as_str()).unwrap(), payload);
+        let call = MergedCall { action, namespace, arguments: merged.as_str(), variables: &[] };
+        assert_eq!(call.check_foreign().is_ok(), is_allowed, "{bound} {payload}");
     }
 }
