@@ -19,7 +19,10 @@ use whisp_cluster::{
 };
 use whisp_entities::auth::{DataKey, DataKeyError};
 
-use super::code::References;
+use super::{
+    code::References,
+    first_start::{FirstStart, UsedKeys},
+};
 use crate::backup_encryption::Identities;
 
 /// Name of the store directory until the restore completes. Other files of a partial restore are harmless.
@@ -81,9 +84,15 @@ pub fn restore_with(
     let blobs = Blobs::open(data_dir.join("blobs"))?;
     let founder = bootstrap::founder(uuid::Uuid::new_v4().to_string());
     let mut restoring = Restoring::new(store.clone(), founder.clone(), about.taken_ms);
+    let mut used_keys = UsedKeys::default();
     while let Some(part) = reader.next_part().map_err(unreadable(file))? {
         match part {
-            Part::State { group, index, chunk } => restoring.write(group, index, &chunk)?,
+            Part::State { group, index, chunk } => {
+                if GroupId::of_number(group) == Some(GroupId::Meta) {
+                    used_keys.add_chunk(&chunk).map_err(io::Error::other).map_err(failed(file))?;
+                }
+                restoring.write(group, index, &chunk)?;
+            }
             Part::Code(part) => {
                 blobs.write_part(&part.upload, part.offset, &part.chunk)?;
                 if let Some(sha256) = &part.sha256 {
@@ -96,6 +105,7 @@ pub fn restore_with(
         tell("restored", reader.bytes());
     }
     drop(restoring);
+    FirstStart::prepare(data_dir, &store, &used_keys).map_err(failed(data_dir))?;
     store.set_identity(&bootstrap::new_identity(None, Some(founder)))?;
     store.close(CLOSE_TIMEOUT)?;
     // The rename commits the restore.

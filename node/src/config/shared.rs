@@ -132,6 +132,11 @@ fn retentions(roster: &Roster) -> impl Iterator<Item = Duration> {
     roster.declarations(RETENTION).filter_map(|(_, value)| Duration::read(value))
 }
 
+/// Whether the setting makes the cluster encrypt new parameters.
+pub(crate) fn turns_encryption_on(key: &str, value: &str) -> bool {
+    key == CURRENT_KEY && value != "off"
+}
+
 /// Whether `node` can encrypt parameters as the cluster does.
 pub(crate) fn has_current_key(roster: &Roster, node: NodeId) -> bool {
     roster.settings.get(CURRENT_KEY).is_none_or(|id| roster.agrees(node, &[KEY_SETTING, id].concat()))

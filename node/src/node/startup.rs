@@ -29,6 +29,8 @@ impl Node {
             Some(path) => Manifest::read(path)?,
         };
         prepare_data_dir(&config.data_dir)?;
+        let first_start =
+            backup::FirstStart::check(&config).map_err(NodeError::io("cannot start the restored node"))?;
 
         // Bind first, so that an address conflict is found before any state changes.
         let (api_socket, api_addr) = public_api::bind(&config)?;
@@ -40,6 +42,9 @@ impl Node {
         let work = threads::start("work", config.resources.work_threads)?;
 
         let (cluster, reporter) = joining::join(&Arc::new(config), api_addr, &raft, &work).await?;
+        if let Some(first_start) = first_start {
+            first_start.finish(&cluster.groups).await.map_err(NodeError::io("cannot record the restore"))?;
+        }
         let config = cluster.settings.started();
         let mut registry = metrics::registry(&config.node_name, started_ms);
         metrics::register_store(&mut registry, cluster.store.clone());

@@ -24,6 +24,12 @@ impl Roster {
         needed
     }
 
+    /// The keys with which the cluster keeps more data than it would by default.
+    pub fn raised_retentions(&self) -> impl Iterator<Item = &'static str> {
+        let raised = RETENTION_DEFAULTS.into_iter().filter(|(key, default)| self.kept(key, default) > amount(default));
+        raised.map(|(key, _)| key)
+    }
+
     /// The parameter keys that no member has apart from `node` and evicted ones.
     fn keys_only_on(&self, node: NodeId) -> Vec<String> {
         let others = || self.profiles.keys().filter(|other| **other != node && !self.evicted.contains(other));

@@ -2,9 +2,16 @@
 
 use std::time::Duration;
 
-use protocol::command::{ShardOp, ShardReply};
+use protocol::{
+    codec,
+    command::{MetaKey, MetaOp, ShardOp, ShardReply},
+    level::FeatureLevel,
+};
 use whisp_base::{background, clock, live::LiveSetting, test_hooks};
-use whisp_cluster::{peer_clocks, raft::Groups};
+use whisp_cluster::{
+    peer_clocks,
+    raft::{Groups, ProposeError},
+};
 
 const LOG_TARGET: &str = "node::activations::retention";
 
@@ -17,6 +24,20 @@ const FLUSH_DELAY: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 /// Retry delay when no peer reports its time.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The setting of `meta` with the time at which a restored cluster first started, in milliseconds since the epoch.
+const RESTORED_SETTING: &str = "restored";
+
+/// Lets no record expire for one retention period, so that those of an old backup can be read.
+///
+/// # Errors
+/// [`ProposeError`].
+pub async fn hold_after_restore(groups: &Groups) -> Result<(), ProposeError> {
+    if groups.has_level(FeatureLevel::V8) {
+        let (key, value) = (MetaKey::Setting(RESTORED_SETTING.to_owned()), codec::encode(&clock::latest_ms()));
+        groups.write_if(Vec::new(), vec![MetaOp::Put { key, value, list: None }]).await?;
+    }
+    Ok(())
+}
 
 /// At startup and then hourly, deletes the records of days that ended more than `retention` ago from the shards this
 /// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
@@ -34,7 +55,7 @@ pub async fn run_with(groups: Groups, retention: LiveSetting<Duration>) {
         let now_ms = clock::unix_ms();
         match peer_clocks::is_right(now_ms, &others) {
             Some(true) => {
-                drop_before(&groups, first_kept_day(now_ms, *retention)).await;
+                expire_records(&groups, now_ms, *retention).await;
                 expire_keys(&groups).await;
             }
             Some(false) => {
@@ -75,6 +96,16 @@ async fn flush(groups: &Groups) {
 fn first_kept_day(now_ms: u64, retention: Duration) -> u32 {
     let kept_since = now_ms.saturating_sub(retention.as_millis() as u64);
     (kept_since / DAY.as_millis() as u64) as u32
+}
+
+async fn expire_records(groups: &Groups, now_ms: u64, retention: Duration) {
+    match groups.setting::<u64>(RESTORED_SETTING) {
+        Ok(Some(restored)) if Duration::from_millis(now_ms.saturating_sub(restored.value)) < retention => {
+            tracing::info!(target: LOG_TARGET, "skipping record expiry: the cluster was restored recently");
+        }
+        Ok(_) => drop_before(groups, first_kept_day(now_ms, retention)).await,
+        Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to read a setting; retrying in an hour"),
+    }
 }
 
 async fn drop_before(groups: &Groups, day: u32) {
