@@ -1,11 +1,13 @@
-//! Human-readable durations and sizes, as they are written in settings.
+//! Durations, times and sizes, as they are written in flags, manifests, requests and settings.
 
 use std::{fmt, marker::PhantomData, str::FromStr, time::Duration};
 
+use jiff::{Span, SpanRelativeTo, Timestamp};
 use protocol::ByteSize;
 use serde::{Deserialize, Deserializer, de};
 
-/// A duration in whole milliseconds: `250ms`, `1.5s`, `10 min`, `1m30s`, `12h`, `7d` or `0`, in any letter case.
+/// A duration in whole milliseconds: `250ms`, `1.5s`, `10 min`, `1m30s`, `12h`, `7d`, `PT1H` or `0`. Letter case does not
+/// matter, except that `6M` is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HumanDuration(pub Duration);
 
@@ -27,13 +29,15 @@ enum Reason {
     Malformed,
     MissingUnit,
     UnknownUnit { known: &'static str },
-    UnitOrder,
+    AmbiguousUnit,
+    Calendar,
     Negative,
     TooLarge,
     Fraction { of: &'static str },
 }
 
-/// The largest number of milliseconds or bytes. The sum of two values, or of a value and a timestamp, fits a `u64`.
+const A_DURATION: &str = "a duration such as \"250ms\", \"10s\", \"5m\" or \"7d\"";
+/// The largest number of bytes. The sum of two values fits a `u64`.
 const MAX_VALUE: u128 = i64::MAX as u128;
 /// Bounds the digits after the decimal point, so that a fraction times a unit fits a `u128`.
 const MAX_DECIMALS: usize = 18;
@@ -45,7 +49,8 @@ impl fmt::Display for UnitError {
             Reason::Malformed => Ok(()),
             Reason::MissingUnit => f.write_str(": the unit is missing"),
             Reason::UnknownUnit { known } => write!(f, ": the units are {known}"),
-            Reason::UnitOrder => f.write_str(": larger units come first, and each only once"),
+            Reason::AmbiguousUnit => f.write_str(": M may mean minutes or months, so write m or a number of days"),
+            Reason::Calendar => f.write_str(": months and years vary in length, so write a number of days"),
             Reason::Negative => f.write_str(": it is negative"),
             Reason::TooLarge => f.write_str(": it is too large"),
             Reason::Fraction { of } => write!(f, ": it is not a whole number of {of}"),
@@ -59,9 +64,12 @@ impl FromStr for HumanDuration {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let expected = "a duration such as \"250ms\", \"10s\", \"5m\" or \"7d\"";
-        let ms = parse_ms(text.trim()).map_err(|reason| UnitError { text: text.to_owned(), expected, reason })?;
-        Ok(Self(Duration::from_millis(ms)))
+        let duration = parse_duration(text)?;
+        if !duration.subsec_nanos().is_multiple_of(1_000_000) {
+            let reason = Reason::Fraction { of: "milliseconds" };
+            return Err(UnitError { text: text.to_owned(), expected: A_DURATION, reason });
+        }
+        Ok(Self(duration))
     }
 }
 
@@ -75,43 +83,49 @@ impl FromStr for HumanSize {
     }
 }
 
-fn parse_ms(text: &str) -> Result<u64, Reason> {
-    let (mut rest, mut total, mut previous_unit_ms) = (text, 0, u64::MAX);
-    loop {
-        let term;
-        (term, rest) = Term::split(rest)?;
-        let unit_ms = match term.unit.as_str() {
-            "" if !rest.is_empty() => return Err(Reason::Malformed),
-            "" if term.is_zero() => 0,
-            "" => return Err(Reason::MissingUnit),
-            "ms" | "msec" | "msecs" | "milli" | "millis" | "millisecond" | "milliseconds" => 1,
-            "s" | "sec" | "secs" | "second" | "seconds" => 1000,
-            "m" | "min" | "mins" | "minute" | "minutes" => 60_000,
-            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000,
-            "d" | "day" | "days" => 86_400_000,
-            "w" | "week" | "weeks" => 604_800_000,
-            _ => return Err(Reason::UnknownUnit { known: "ms, s, m, h, d and w" }),
-        };
-        if unit_ms >= previous_unit_ms {
-            return Err(Reason::UnitOrder);
-        }
-        if !term.is_whole_in(unit_ms) {
-            return Err(Reason::Fraction { of: "milliseconds" });
-        }
-        total += term.times(unit_ms);
-        previous_unit_ms = unit_ms;
-        if rest.is_empty() {
-            return bounded(total);
-        }
+/// Parses a [`HumanDuration`] that may have a fraction of a millisecond. A day has 24 hours.
+pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
+    duration(text.trim()).map_err(|reason| UnitError { text: text.to_owned(), expected: A_DURATION, reason })
+}
+
+/// Parses a time in RFC 3339, or milliseconds since the epoch, into the latter.
+pub fn parse_unix_ms(text: &str) -> Option<u64> {
+    text.parse().ok().or_else(|| text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok())
+}
+
+fn duration(text: &str) -> Result<Duration, Reason> {
+    let (number, units) = split_while(text, |c| !c.is_alphabetic());
+    if split_while(units, char::is_alphabetic).0 == "M" {
+        return Err(Reason::AmbiguousUnit);
     }
+    // jiff takes a comma for a decimal point, which would make `1,000s` one second.
+    if text.split(',').skip(1).any(|rest| !rest.starts_with(' ')) {
+        return Err(Reason::Malformed);
+    }
+    match text.parse::<f64>() {
+        Ok(0.0) => return Ok(Duration::ZERO),
+        Ok(..0.0) => return Err(Reason::Negative),
+        Ok(_) => return Err(Reason::MissingUnit),
+        Err(_) => {}
+    }
+    // jiff needs lower case and a digit before the point, and has no fractions of days and weeks.
+    let (zero, units) = (if number.starts_with('.') { "0" } else { "" }, units.to_ascii_lowercase());
+    let (units, factor) = match units.as_str() {
+        "d" | "day" | "days" => ("h", 24),
+        "w" | "week" | "weeks" => ("h", 7 * 24),
+        other => (other, 1),
+    };
+    let span: Span = format!("{zero}{}{units}", number.trim_end()).parse().map_err(|_| Reason::Malformed)?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| Reason::Calendar)?;
+    Ok(Duration::try_from(duration).map_err(|_| Reason::Negative)? * factor)
 }
 
 fn parse_bytes(text: &str) -> Result<u64, Reason> {
-    let (term, "") = Term::split(text)? else { return Err(Reason::Malformed) };
+    let term = Term::parse(text)?;
     let unit_bytes = match term.unit.as_str() {
         "" if term.is_zero() => 0,
         "" => return Err(Reason::MissingUnit),
-        "b" | "byte" | "bytes" if term.is_whole_in(1) => 1,
+        "b" | "byte" | "bytes" if term.numerator == 0 => 1,
         "b" | "byte" | "bytes" => return Err(Reason::Fraction { of: "bytes" }),
         "k" | "kb" | "ki" | "kib" => 1 << 10,
         "m" | "mb" | "mi" | "mib" => 1 << 20,
@@ -119,14 +133,11 @@ fn parse_bytes(text: &str) -> Result<u64, Reason> {
         "t" | "tb" | "ti" | "tib" => 1 << 40,
         _ => return Err(Reason::UnknownUnit { known: "B, KB, MB, GB and TB" }),
     };
-    bounded(term.times(unit_bytes))
+    let bytes = term.times(unit_bytes);
+    if bytes > MAX_VALUE { Err(Reason::TooLarge) } else { Ok(bytes as u64) }
 }
 
-fn bounded(value: u128) -> Result<u64, Reason> {
-    if value > MAX_VALUE { Err(Reason::TooLarge) } else { Ok(value as u64) }
-}
-
-/// The number `whole + numerator / denominator` and its unit. Integers keep `0.1s` exact.
+/// The number `whole + numerator / denominator` and its unit. Integers keep large sizes exact.
 struct Term {
     whole: u64,
     numerator: u128,
@@ -136,34 +147,28 @@ struct Term {
 }
 
 impl Term {
-    /// Splits the first term off `text`, and returns the rest without leading spaces.
-    fn split(text: &str) -> Result<(Self, &str), Reason> {
+    fn parse(text: &str) -> Result<Self, Reason> {
         let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
         if text.strip_prefix('-').is_some_and(|rest| rest.starts_with(is_numeric)) {
             return Err(Reason::Negative);
         }
         let (number, rest) = split_while(text, is_numeric);
-        let (unit, rest) = split_while(rest.trim_start(), char::is_alphabetic);
+        let (unit, "") = split_while(rest.trim_start(), char::is_alphabetic) else { return Err(Reason::Malformed) };
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         if (whole.is_empty() && decimals.is_empty()) || decimals.contains('.') || decimals.len() > MAX_DECIMALS {
             return Err(Reason::Malformed);
         }
         let value = |digits: &str| if digits.is_empty() { Ok(0) } else { digits.parse().map_err(|_| Reason::TooLarge) };
-        let term = Self {
+        Ok(Self {
             whole: value(whole)?,
             numerator: u128::from(value(decimals)?),
             denominator: 10u128.pow(decimals.len() as u32),
             unit: unit.to_ascii_lowercase(),
-        };
-        Ok((term, rest.trim_start()))
+        })
     }
 
     fn is_zero(&self) -> bool {
         self.whole == 0 && self.numerator == 0
-    }
-
-    fn is_whole_in(&self, unit: u64) -> bool {
-        (self.numerator * u128::from(unit)).is_multiple_of(self.denominator)
     }
 
     /// Rounded down.
@@ -249,7 +254,11 @@ mod tests {
             (" 10  min\r\n", 600_000),
             ("1\u{a0}Hour", 3_600_000),
             ("2 weeks", 1_209_600_000),
-            ("9223372036854775807ms", i64::MAX as u64),
+            ("1.5 Days", 129_600_000),
+            ("1d 2h", 93_600_000),
+            ("1H30M", 5_400_000),
+            ("PT6M", 360_000),
+            ("86400000000ms", 86_400_000_000),
         ] {
             assert_eq!(text.parse(), Ok(HumanDuration(Duration::from_millis(ms))), "{text:?}");
         }
@@ -268,21 +277,33 @@ mod tests {
             ("1s!", "or \"7d\""),
             ("0.1234567890123456789s", "or \"7d\""),
             ("10", "the unit is missing"),
-            ("1m30", "the unit is missing"),
-            ("1e3s", "the units are ms, s, m, h, d and w"),
-            ("5µs", "the units are ms, s, m, h, d and w"),
-            ("30s1m", "each only once"),
-            ("1s1s", "each only once"),
+            ("1m30", "or \"7d\""),
+            ("1,000s", "or \"7d\""),
+            ("1:30", "or \"7d\""),
+            ("30s1m", "or \"7d\""),
+            ("1s1s", "or \"7d\""),
+            ("1m-1s", "or \"7d\""),
+            ("18446744073709551615w", "or \"7d\""),
+            ("6M", "write m or a number of days"),
+            ("6 M", "write m or a number of days"),
+            ("P6M", "so write a number of days"),
+            ("1 month", "so write a number of days"),
             ("-1s", "it is negative"),
-            ("1m-1s", "it is negative"),
+            ("1h ago", "it is negative"),
+            ("5µs", "whole number of milliseconds"),
             ("0.5ms", "whole number of milliseconds"),
-            ("9223372036854775808ms", "it is too large"),
-            ("18446744073709551615w", "it is too large"),
-            ("99999999999999999999d", "it is too large"),
         ] {
             let error = text.parse::<HumanDuration>().expect_err(text).to_string();
             assert!(error.starts_with(&format!("{text:?} is not a duration")) && error.ends_with(end), "{error}");
         }
+    }
+
+    #[test]
+    fn a_time_needs_its_offset() {
+        for text in ["3600500", "1970-01-01T01:00:00.5Z", "1970-01-01 02:00:00.500000+01:00"] {
+            assert_eq!(parse_unix_ms(text), Some(3_600_500), "{text}");
+        }
+        assert_eq!(["2030-01-01T00:00:00", "2030-01-01", "1969-01-01T00:00:00Z"].map(parse_unix_ms), [None; 3]);
     }
 
     #[test]

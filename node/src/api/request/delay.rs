@@ -1,7 +1,10 @@
 //! The parameters `delay` and `at`, with which a call starts later.
 
 use protocol::delay::{LEVEL, MAX_DELAY_MS};
-use whisp_base::{clock, units::HumanDuration};
+use whisp_base::{
+    clock,
+    units::{HumanDuration, parse_unix_ms},
+};
 use whisp_entities::auth::AdmittedInput;
 use whisp_invoke::{DelayedCalls, Invocation, InvocationError};
 use whisp_public_api::routes::NamespaceRoute;
@@ -120,9 +123,9 @@ impl Delay {
 }
 
 fn parse_time(text: &str) -> Result<u64, ApiError> {
-    // A query decodes the plus of an offset as a space.
-    let timestamp = || text.replace(' ', "+").parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok();
-    let unix_ms: Option<u64> = text.parse().ok().or_else(timestamp);
+    // A query decodes the unescaped plus of an offset as a space.
+    let with_plus = || text.rsplit_once(' ').and_then(|(time, offset)| parse_unix_ms(&format!("{time}+{offset}")));
+    let unix_ms = parse_unix_ms(text).or_else(with_plus);
     let expected = "it must be a time such as 2030-01-31T12:00:00Z, or milliseconds since the epoch";
     unix_ms.filter(|unix_ms| *unix_ms >= MIN_UNIX_MS).ok_or_else(|| ApiError::query("at", expected))
 }
@@ -145,12 +148,17 @@ mod tests {
             ("delay=366d", MAX_DELAY_MS),
             ("at=1893456000007", 7),
             ("at=2030-01-01T02:00:01+02:00", 1000),
+            ("at=2030-01-01%2002:00:01%2B02:00", 1000),
+            ("at=2030-01-01+02:00:01+02:00", 1000),
+            ("delay=PT6M", 360_000),
             ("at=2020-01-01T00:00:00Z", 0),
         ] {
             assert_eq!(due_after(query), Some(ms), "{query}");
         }
         let wrong = ["", "delay=", "delay=5", "delay=-1s", "delay=367d", "delay=1s&at=1893456000007", "at=1893456000"];
-        for query in wrong.into_iter().chain(["at=2030-01-01T00:00:00", "at=2032-01-01T00:00:00Z", "delay=1s&at="]) {
+        for query in
+            wrong.into_iter().chain(["at=2030-01-01T00:00:00", "at=2032-01-01T00:00:00Z", "delay=1s&at=", "delay=6M"])
+        {
             assert_eq!(due_after(query), None, "{query}");
         }
     }

@@ -34,14 +34,15 @@ enum Cause {
 /// The policy in `annotations`. Actions that an earlier release stored may use the name for something else, so an
 /// invalid value is no policy.
 pub fn of(annotations: &Parameters) -> Option<RetryPolicy> {
-    annotations.get(ANNOTATION).and_then(|value| parse(value).ok())
+    // A stored backoff may have `M` for minutes.
+    annotations.get(ANNOTATION).and_then(|value| read(value, |text| text.to_ascii_lowercase().parse()).ok())
 }
 
 pub(super) fn parse(value: &RawJson) -> Result<RetryPolicy, InvalidPolicy> {
-    Ok(read(value)?)
+    Ok(read(value, str::parse)?)
 }
 
-fn read(value: &RawJson) -> Result<RetryPolicy, Cause> {
+fn read(value: &RawJson, duration: fn(&str) -> Result<HumanDuration, UnitError>) -> Result<RetryPolicy, Cause> {
     if value.as_str().len() > MAX_BYTES {
         return Err(Cause::TooLong);
     }
@@ -53,7 +54,7 @@ fn read(value: &RawJson) -> Result<RetryPolicy, Cause> {
     let max = max.filter(|max| *max <= RetryPolicy::MAX_RETRIES).ok_or(Cause::Max)?;
     let Some(backoff) = members.get("backoff") else { return Ok(RetryPolicy { max, backoff_ms: DEFAULT_BACKOFF_MS }) };
     let text: String = serde_json::from_str(backoff.get()).map_err(|_| Cause::BackoffType)?;
-    let HumanDuration(backoff) = text.parse().map_err(Cause::BackoffSyntax)?;
+    let HumanDuration(backoff) = duration(&text).map_err(Cause::BackoffSyntax)?;
     let backoff_ms = u64::try_from(backoff.as_millis()).ok().filter(|ms| *ms <= RetryPolicy::MAX_DELAY_MS);
     Ok(RetryPolicy { max, backoff_ms: backoff_ms.ok_or(Cause::BackoffRange)? })
 }
@@ -78,6 +79,13 @@ mod tests {
         ] {
             assert_eq!(of(&annotations(json)), Some(RetryPolicy { max, backoff_ms }), "{json}");
         }
+    }
+
+    #[test]
+    fn an_ambiguous_backoff_is_refused_but_a_stored_one_applies() {
+        let json = r#"{"max":1,"backoff":"6M"}"#;
+        assert!(parse(&RawJson::parse(json).unwrap()).is_err());
+        assert_eq!(of(&annotations(json)), Some(RetryPolicy { max: 1, backoff_ms: 360_000 }));
     }
 
     #[test]

@@ -146,8 +146,9 @@ fn require_ordering_keys(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-fn parse_delay(text: &str) -> Result<u64, &'static str> {
-    Some(time::parse_duration(text)?).filter(|ms| *ms <= MAX_DELAY_MS).ok_or("a call can be delayed by at most 366d")
+fn parse_delay(text: &str) -> Result<u64, String> {
+    let ms = time::parse_duration(text).map_err(|error| error.to_string())?;
+    if ms <= MAX_DELAY_MS { Ok(ms) } else { Err("a call can be delayed by at most 366d".to_owned()) }
 }
 
 /// A header can carry neither control characters nor spaces at its ends.

@@ -2,7 +2,8 @@
 
 use std::{env, fs, ops::RangeInclusive, sync::LazyLock};
 
-use jiff::{Span, SpanRelativeTo, Timestamp, tz::TimeZone};
+use jiff::{Timestamp, tz::TimeZone};
+use whisp_base::units::{HumanDuration, UnitError, parse_unix_ms};
 
 use crate::platform::{self, is_interactive};
 
@@ -39,19 +40,16 @@ pub(crate) fn ago(ms: u64) -> u64 {
 }
 
 /// Parses a flag such as `90s`, `10m` or `1d 2h` into milliseconds.
-pub fn parse_duration(text: &str) -> Result<u64, &'static str> {
-    let span = text.trim().parse::<Span>().ok();
-    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    duration.and_then(|it| u64::try_from(it.as_millis()).ok()).ok_or("expected a duration such as 30s, 10m, 2h or 1d")
+pub fn parse_duration(text: &str) -> Result<u64, UnitError> {
+    text.parse().map(|HumanDuration(duration)| duration.as_millis() as u64)
 }
 
 /// Parses milliseconds since the epoch, a duration before now, a time in RFC 3339 or a local time, into the first of these.
 pub(crate) fn parse_time(text: &str) -> Result<u64, &'static str> {
-    let timestamp = || u64::try_from(text.parse::<Timestamp>().ok()?.as_millisecond()).ok();
     // 0 would mean that the flag is absent.
     let before_now = || parse_duration(text).ok().map(|ms| ago(ms).max(1));
     let local = || Some(*local_period(text, &LOCAL)?.start());
-    text.parse().ok().or_else(before_now).or_else(timestamp).or_else(local).ok_or(
+    parse_unix_ms(text).or_else(before_now).or_else(local).ok_or(
         "expected an age such as 10m, a local time such as \"2030-01-31 12:00\", a time such as \
          2030-01-31T12:00:00Z, or milliseconds since the epoch",
     )
