@@ -76,12 +76,15 @@ fn a_node_without_the_parameter_key_neither_stores_clear_values_nor_gets_work_th
 }
 
 #[test]
-fn a_removal_names_the_settings_that_it_ends_and_needs_force_for_a_key() {
+fn a_removal_names_the_settings_that_it_ends_and_needs_force() {
     let cluster = pair(&format!("gateway.max_apis = 7\nparameter_storage.keys.aes-128 = '{}=='", "A".repeat(22)));
     let node = &cluster.nodes[1];
     let refusal = node.try_command(&["node", "remove", "n1"]);
     let reason = String::from_utf8_lossy(&refusal.stderr);
-    assert!(reason.contains("parameter_storage.keys.aes-128") && reason.contains("--force"), "{refusal:?}");
+    assert!(
+        reason.contains("gateway.max_apis and parameter_storage.keys.aes-128") && reason.contains("--force"),
+        "{refusal:?}"
+    );
     assert_eq!((refusal.status.code(), members(node, "id").len()), (Some(1), 2));
 
     let said = node.command(&["node", "remove", "n1", "--force"]);
@@ -91,7 +94,7 @@ fn a_removal_names_the_settings_that_it_ends_and_needs_force_for_a_key() {
 #[test]
 fn a_restored_cluster_has_none_of_the_old_members_settings() {
     let mut cluster = pair("");
-    reconfigure(&mut cluster.nodes[1], "versions.keep = 3\nhttp.public_url = 'https://fn.test'");
+    reconfigure(&mut cluster.nodes[1], "gateway.max_apis = 3\nhttp.public_url = 'https://fn.test'");
     let (node, files) = (&cluster.nodes[0], tempfile::tempdir().unwrap());
     await_problem(node, "settings_differ", "http.public_url has changed since the start of n1");
     let backup = files.path().join("backup");
@@ -101,6 +104,6 @@ fn a_restored_cluster_has_none_of_the_old_members_settings() {
             Command::new(program()).args(["cluster", "restore"]).arg(&backup).arg("--data-dir").arg(data_dir).output();
         assert!(output.as_ref().unwrap().status.success(), "{output:?}");
     });
-    assert_eq!(node.status()["cluster_settings"]["versions.keep"], "3");
+    assert_eq!(node.status()["cluster_settings"]["gateway.max_apis"], "3");
     assert!(restored.nodes[0].status()["cluster_settings"].is_null());
 }

@@ -39,7 +39,7 @@ pub struct One {
 pub struct Removed {
     /// Node name or ID
     node: String,
-    /// Remove it even if stored data needs a setting that only this node has, such as a parameter key
+    /// Remove it even if a shared setting or a parameter key ends with it
     #[arg(long)]
     force: bool,
     #[command(flatten)]
