@@ -61,7 +61,8 @@ impl TraceOrigin {
         let fits = state.len() <= MAX_STATE_BYTES;
         let kept =
             if fits { Some(state) } else { state.get(..=MAX_STATE_BYTES).and_then(|it| Some(it.rsplit_once(',')?.0)) };
-        let is_valid = |state: &&str| !state.is_empty() && state.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+        let is_valid =
+            |state: &&str| !state.is_empty() && state.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
         Self { trigger: FaasTrigger::Http, state: kept.filter(is_valid).map(Arc::from) }
     }
 
@@ -96,6 +97,7 @@ mod tests {
             origin.state().map(str::to_owned)
         };
         assert_eq!(travelled(r#"a=1.2,b="x~y""#).as_deref(), Some(r#"a=1.2,b="x~y""#));
+        assert_eq!(travelled("a=1,\tb=2").as_deref(), Some("a=1,\tb=2"));
         assert_eq!(travelled(&format!("a=1,b={}", "x".repeat(600))).as_deref(), Some("a=1"));
         assert_eq!([travelled(""), travelled("a=é"), travelled(&"x".repeat(600))], [None, None, None]);
     }
