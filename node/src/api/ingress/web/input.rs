@@ -235,10 +235,7 @@ impl Input<'_> {
 
 /// Adds the fields of a query or form. The last of a repeated name wins.
 fn add_fields(fields: &mut BTreeMap<String, String>, encoded: &[u8]) {
-    let text = |encoded: &[u8]| String::from_utf8_lossy(&decoded(encoded)).into_owned();
-    for (name, value) in pairs(encoded) {
-        fields.insert(text(name), text(value.unwrap_or_default()));
-    }
+    fields.extend(url::form_urlencoded::parse(encoded).into_owned());
 }
 
 /// The query with uniform escapes, as OpenWhisk's HTTP library renders it.
