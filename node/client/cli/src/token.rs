@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use serde_json::json;
 use whisp_admin_api::{NodeInfo, NodeState, Token};
+use whisp_plan::shell::quote;
 
 use super::{CliError, Target, client, print};
 
@@ -82,14 +83,6 @@ fn command(token: &str, nodes: &[NodeInfo]) -> Result<String, CliError> {
     };
     // In the environment, the token is hidden from other users' process lists.
     Ok(format!("WHISP_TOKEN={} whisp start --join {} {addresses}", quote(token), quote(&seeds)))
-}
-
-/// Quotes `text` as one word of a POSIX shell.
-fn quote(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:/".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -172,14 +172,9 @@ fn yaml_scalar(name: &str) -> String {
 /// `path` as one argument of a shell command.
 pub(crate) fn shell_word(path: &Path) -> String {
     let text = platform::slashed(path);
-    let text = if text.starts_with('-') { format!("./{text}") } else { text };
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        return text;
-    }
-    if cfg!(windows) {
-        return format!("\"{text}\"");
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    let word = whisp_plan::shell::quote_path(&text);
+    // cmd.exe has no single quotes, and PowerShell reads a comma as a list.
+    if cfg!(windows) && word.contains(['\'', ',', '@', ':']) { format!("\"{text}\"") } else { word }
 }
 
 #[cfg(test)]
