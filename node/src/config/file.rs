@@ -6,14 +6,14 @@ use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
     Unexpected, Visitor,
 };
+use whisp_base::text;
 use whisp_cli::lenient::{BOOLEANS, boolean};
 
 use super::ConfigError;
 
 /// Also returns the file as it was written.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, toml::Table), ConfigError> {
-    let text = std::fs::read(path).and_then(|bytes| decode(&bytes));
-    let text = text.map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
+    let text = decoded(path).map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
     let parsed = parse(&text).and_then(|typed| Ok((typed, parse(&text)?)));
     parsed.map_err(|source| ConfigError::Malformed { path: path.to_owned(), source: Box::new(source) })
 }
@@ -45,26 +45,11 @@ fn mask_value(line: &str) -> String {
 
 /// Reads a file that a setting names, such as a secret. The error names the file.
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
-    let text = std::fs::read(path).and_then(|bytes| decode(&bytes));
-    text.map_err(|error| format!("cannot read {}: {error}", path.display()))
+    decoded(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
-/// Decodes UTF-8 with or without a byte order mark, or UTF-16 with one, which Windows PowerShell writes.
-pub(super) fn decode(bytes: &[u8]) -> io::Result<String> {
-    let invalid = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, format!("{reason}; save it as UTF-8"));
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
-        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| invalid("it is not valid UTF-16"))
-    };
-    match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => str::from_utf8(bytes).map(|text| text.trim_start_matches('\u{feff}').to_owned()).map_err(|error| {
-            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            invalid(&format!("line {line} is not valid UTF-8"))
-        }),
-    }
+fn decoded(path: &Path) -> io::Result<String> {
+    Ok(text::decode(&std::fs::read(path)?)?)
 }
 
 /// Wraps a deserializer, and in turn each visitor, seed and accessor below it, so that every enumeration and boolean

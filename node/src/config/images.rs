@@ -61,7 +61,7 @@ impl Raw {
 
 /// The certificates in a PEM file, without anything else that it holds, such as a key.
 fn certificates(path: &Path) -> Result<Vec<String>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = whisp_base::text::scan(&std::fs::read(path).map_err(|error| error.to_string())?);
     let blocks = text.split_inclusive(END_OF_CERTIFICATE).filter(|block| block.ends_with(END_OF_CERTIFICATE));
     let found: Vec<String> = blocks
         .filter_map(|block| Some(format!("{}\n", &block[block.rfind("-----BEGIN CERTIFICATE-----")?..])))

@@ -164,8 +164,10 @@ fn the_file_may_come_from_windows() {
     for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
         assert_eq!(load(bytes).unwrap().node_name, "größe");
     }
-    assert!(load(b"dev = true\n# Z\xfcrich\n").unwrap_err().ends_with("line 2 is not valid UTF-8; save it as UTF-8"));
-    assert!(load(b"\xff\xfed\0e").unwrap_err().ends_with("it is not valid UTF-16; save it as UTF-8"));
+    assert!(
+        load(b"dev = true\n# Z\xfcrich\n").unwrap_err().ends_with("line 2 is not UTF-8 text; save the file as UTF-8")
+    );
+    assert!(load(b"\xff\xfed\0e").unwrap_err().ends_with("line 1 is not UTF-8 text; save the file as UTF-8"));
 }
 
 #[test]

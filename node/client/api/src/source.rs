@@ -107,8 +107,8 @@ pub fn load(path: &Path) -> Result<Code, Error> {
     if is_archive {
         return Ok(Code::archive(&bytes, kind));
     }
-    let mut text = text::decode(bytes)
-        .ok_or_else(|| Error::Usage(format!("File '{name}' is neither an archive nor UTF-8 text; save it as UTF-8")))?;
+    let mut text = text::decode_code(&bytes)
+        .map_err(|_| Error::Usage(format!("File '{name}' is neither an archive nor UTF-8 text; save it as UTF-8")))?;
     // Languages accept CRLF, but the kernel and shells do not.
     if text.starts_with("#!") {
         text = text.replace("\r\n", "\n");

@@ -2,6 +2,8 @@
 
 use std::{io::Read, path::Path};
 
+pub use whisp_base::text::{InvalidText, decode, decode_code, decode_list, scan};
+
 use crate::{Error, platform};
 
 /// Reads a file, or a pipe such as `/dev/stdin`.
@@ -34,27 +36,29 @@ pub(crate) fn check_size(path: &Path, bytes: &[u8], max_bytes: u64) -> Result<()
 /// # Errors
 /// [`Error::Usage`] if it is unreadable, longer than `max_bytes`, or not text.
 pub fn read(path: &Path, max_bytes: u64) -> Result<String, Error> {
-    decode(read_bytes(path, max_bytes)?)
-        .ok_or_else(|| Error::Usage(format!("File '{}' is not UTF-8 text; save it as UTF-8", path.display())))
+    decode(&read_bytes(path, max_bytes)?).map_err(|error| invalid(path, error))
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark as PowerShell writes it, and removes the mark.
-pub fn decode(bytes: Vec<u8>) -> Option<String> {
-    whisp_plan::text::decode(bytes)
+/// Like [`read`], with [`decode_list`].
+pub fn read_list(path: &Path, max_bytes: u64) -> Result<String, Error> {
+    decode_list(&read_bytes(path, max_bytes)?).map_err(|error| invalid(path, error))
+}
+
+/// Reads a file that is only searched; see [`scan`].
+///
+/// # Errors
+/// [`Error::Usage`] if it is unreadable or longer than `max_bytes`.
+pub fn read_to_search(path: &Path, max_bytes: u64) -> Result<String, Error> {
+    Ok(scan(&read_bytes(path, max_bytes)?))
+}
+
+fn invalid(path: &Path, error: InvalidText) -> Error {
+    Error::Usage(format!("File '{}': {error}", path.display()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn byte_order_marks_select_the_encoding() {
-        for bytes in [&b"a\xc3\xa9"[..], b"\xef\xbb\xbfa\xc3\xa9", b"\xff\xfea\0\xe9\0", b"\xfe\xff\0a\0\xe9"] {
-            assert_eq!(decode(bytes.to_vec()).as_deref(), Some("aé"));
-        }
-        assert_eq!(decode(b"a\xe9".to_vec()), None);
-        assert_eq!(decode(b"\xff\xfea\0b".to_vec()), None);
-    }
 
     #[test]
     fn an_endless_file_hits_the_limit() {

@@ -3,7 +3,7 @@
 mod apis;
 mod incidents;
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::{Args, Subcommand};
 use whisp_admin_api::{NewNotificationTarget, NotificationTarget};
@@ -105,10 +105,12 @@ impl<Api: Args + NotificationApi> TargetCommand<Api> {
 }
 
 fn read_url() -> Result<String, Error> {
-    let mut line = String::new();
-    let read = io::stdin().lock().take(MAX_INPUT_BYTES).read_line(&mut line);
-    read.map_err(|error| Error::Failed(format!("cannot read the URL from standard input: {error}")))?;
-    Ok(line.trim_start_matches('\u{feff}').trim().to_owned())
+    let (mut input, mut bytes) = (io::stdin().lock().take(MAX_INPUT_BYTES), Vec::new());
+    let read =
+        if io::stdin().is_terminal() { input.read_until(b'\n', &mut bytes) } else { input.read_to_end(&mut bytes) };
+    let text = read.and_then(|_| Ok(whisp_base::text::decode(&bytes)?));
+    let text = text.map_err(|error| Error::Failed(format!("cannot read the URL from standard input: {error}")))?;
+    Ok(text.trim().lines().next().unwrap_or_default().trim().to_owned())
 }
 
 /// Tries every target, also after a failure.

@@ -158,8 +158,8 @@ fn read_value(name: &str) -> Result<String, Error> {
         false => io::stdin().take(4 * MAX_VALUE_BYTES as u64).read_to_end(&mut bytes).map(drop),
     };
     read.map_err(|error| Error::Failed(format!("Unable to read the value: {error}")))?;
-    let text = text::decode(bytes);
-    let text = text.ok_or_else(|| Error::Usage("The value is not UTF-8 text; encode it as base64".to_owned()))?;
+    let text = text::decode(&bytes)
+        .map_err(|_| Error::Usage("The value is not UTF-8 text; encode it as base64".to_owned()))?;
     match without_added_line_ending(&text) {
         // More likely a script's unset variable than a wish.
         "" => Err(Error::Usage("The value is empty".to_owned())),

@@ -26,6 +26,7 @@ pub mod stable_hash;
 pub mod task;
 #[doc(hidden)]
 pub mod test_hooks;
+pub mod text;
 #[doc(hidden)]
 pub mod thread_safe;
 #[doc(hidden)]

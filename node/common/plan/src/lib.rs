@@ -52,7 +52,6 @@ pub mod sqlite;
 pub mod stock;
 #[cfg(test)]
 mod tests;
-pub mod text;
 mod tree;
 pub mod uploaded_image;
 pub mod version;

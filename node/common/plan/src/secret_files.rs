@@ -8,13 +8,14 @@ mod server_files;
 mod settings;
 
 use glob::Pattern;
+use whisp_base::text::scan;
 
 pub use self::{
     content::{is_code, is_page, is_program_with_credentials},
     server_files::{is_backend_code, is_server_source},
     settings::{is_credential_name, is_credential_value},
 };
-use crate::{paths::file_name, text};
+use crate::paths::file_name;
 
 /// The file at the top of a folder that lists, in `.gitignore` syntax, what to leave out and what to send on purpose.
 pub const IGNORE_FILE: &str = ".whispignore";
@@ -200,7 +201,7 @@ fn is_data(name: &str) -> bool {
 
 fn is_private_key(name: &str, head: Head<'_>) -> bool {
     let base = file_name(name).to_lowercase();
-    let text = |limit| head(limit).map(|bytes| decoded(&bytes));
+    let text = |limit| head(limit).map(|bytes| scan(&bytes));
     let is_named_key = base.contains("key") && !base.contains("pub");
     match extension(name).as_str() {
         "p12" | "pfx" | "jks" | "keystore" => !base.contains("trust") && !base.contains("cacert"),
@@ -221,11 +222,6 @@ fn is_private_key(name: &str, head: Head<'_>) -> bool {
 
 fn has_key_block(text: &str) -> bool {
     text.contains("PRIVATE KEY-----") || text.contains("PRIVATE KEY BLOCK-----")
-}
-
-/// The searched words are ASCII, so other bytes need not be valid.
-pub(crate) fn decoded(bytes: &[u8]) -> String {
-    text::decode(bytes.to_vec()).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
 }
 
 fn extension(name: &str) -> String {

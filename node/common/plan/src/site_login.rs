@@ -2,11 +2,9 @@
 //! that has one. The files are searched as text, because a syntax error does not make the pages less private.
 
 use protocol::app::{App, Form};
+use whisp_base::text::scan;
 
-use crate::{
-    paths::{file_name, join, parent},
-    secret_files::decoded,
-};
+use crate::paths::{file_name, join, parent};
 
 /// How much of a file is searched.
 const MAX_BYTES: u64 = 4 << 20;
@@ -22,7 +20,7 @@ pub fn refusal<'a>(
 ) -> Option<String> {
     let (path, line) = paths.into_iter().filter(|_| !app.no_web).find_map(|path| {
         let search = search_for(app, path)?;
-        Some((path, search(&decoded(&head(path, MAX_BYTES)?))?))
+        Some((path, search(&scan(&head(path, MAX_BYTES)?))?))
     })?;
     Some(format!(
         "{}:{line} restricts access in a way that Whisp does not apply, so anyone could open the app; give it Whisp's \
@@ -78,7 +76,7 @@ fn search_for(app: &App, path: &str) -> Option<Search> {
 
 /// The number of the first line that `matches` and is not a comment.
 fn line(text: &str, matches: impl Fn(&str) -> bool) -> Option<usize> {
-    let text = text.replace("\r\n", "\n").replace('\u{feff}', "");
+    let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(str::trim);
     lines.position(|line| !line.starts_with('#') && matches(line)).map(|index| index + 1)
 }

@@ -6,6 +6,7 @@ mod storage;
 use std::{path::PathBuf, sync::Arc};
 
 use serde_json::Value;
+use whisp_base::text;
 
 use self::{
     spelling::Spellings,
@@ -14,7 +15,6 @@ use self::{
 use crate::{
     PlanRefusal,
     paths::{file_name, has_extension, join, normalized, resolve},
-    text,
 };
 
 /// Of a zip file, and of one directory.
@@ -120,9 +120,10 @@ impl FileTree {
         self.storage.read(&self.locate(path, EntryKind::File)?, limit).ok()
     }
 
-    /// `None` unless `path` is a text file of at most 1 MB.
+    /// The text of a file that is only searched, in any encoding. `None` if it is binary or larger than 1 MB.
     pub fn read(&self, path: &str) -> Option<String> {
-        self.configuration(path).ok()?
+        let bytes = self.head(path, MAX_FILE_BYTES + 1).filter(|bytes| bytes.len() as u64 <= MAX_FILE_BYTES)?;
+        Some(text::scan(&bytes)).filter(|text| !(text.contains('\0') && text.contains(char::REPLACEMENT_CHARACTER)))
     }
 
     /// The text of a file that decides how the project runs, without a byte order mark.
@@ -165,7 +166,7 @@ impl FileTree {
         if bytes.len() as u64 > limit {
             refuse!("{path} exceeds the limit of {} MB", limit >> 20);
         }
-        Ok(Some(text::decode(bytes).ok_or_else(|| format!("{path} is not UTF-8 text; save it as UTF-8"))?))
+        Ok(Some(text::decode(&bytes).map_err(|error| format!("{path}: {error}"))?))
     }
 
     /// The paths of everything in `directory`, sorted.

@@ -79,7 +79,7 @@ fn is_name_of(tool: Tool, name: &str) -> bool {
 /// The names in `file`, each with its first version.
 fn tools(tree: &FileTree, file: &str) -> Result<Vec<(String, String)>, PlanRefusal> {
     if file == ASDF {
-        let text = tree.configuration(file)?.unwrap_or_default();
+        let text = tree.read(file).unwrap_or_default();
         let tool = |line: &str| {
             let mut words = line.split('#').next()?.split_whitespace().map(str::to_owned);
             Some((words.next()?, words.next().unwrap_or_default()))

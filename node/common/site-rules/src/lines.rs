@@ -41,9 +41,7 @@ impl RuleFile {
     pub fn new(name: &'static str, bytes: Vec<u8>) -> Self {
         let is_truncated = bytes.len() > MAX_FILE_BYTES;
         // A comment in another encoding must not disable the rules around it.
-        let text = whisp_plan::text::decode(bytes.clone()).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into());
-        // Concatenating files leaves byte order marks between them.
-        let mut text = text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{feff}', "");
+        let mut text = whisp_base::text::scan(&bytes).replace("\r\n", "\n").replace('\r', "\n");
         if is_truncated {
             text.truncate(text.rfind('\n').map_or(0, |end| end + 1));
         }

@@ -11,7 +11,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 use time::OffsetDateTime;
-use whisp_base::clock;
+use whisp_base::{clock, text};
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use crate::{Source, TlsError};
@@ -29,7 +29,8 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// Errors never quote the input, which holds the private key.
     pub fn from_pem(source: Source, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        let (chain, key) = (without_bom(chain), without_bom(key));
+        let (chain, key) = (text::scan(chain), text::scan(key));
+        let (chain, key) = (chain.as_bytes(), key.as_bytes());
         let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|error| invalid(format!("the certificate's PEM text {}", pem_fault(&error))))?;
         let Some(leaf) = chain.first() else {
@@ -127,10 +128,6 @@ fn pem_fault(error: &pem::Error) -> &'static str {
         pem::Error::Base64Decode(_) => "is not valid Base64",
         _ => "is malformed",
     }
-}
-
-fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text)
 }
 
 fn invalid(reason: impl Into<String>) -> TlsError {

@@ -140,7 +140,7 @@ impl Client {
         // A signature is valid for one host, and a redirect could pass a session token to another.
         let mut builder = whisp_egress::http_client().redirect(Policy::none()).http1_only();
         if bucket.ca_certificate.is_some() || bucket.url.starts_with("http:") {
-            let pem = bucket.ca_certificate.as_deref().unwrap_or_default().trim_start_matches('\u{feff}');
+            let pem = whisp_base::text::scan(bucket.ca_certificate.as_deref().unwrap_or_default().as_bytes());
             let certificates = Certificate::from_pem_bundle(pem.as_bytes())
                 .map_err(|_| ClientError::Other("cannot parse caCertificate".into()))?;
             builder = builder.tls_certs_only(certificates);

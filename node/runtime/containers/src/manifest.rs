@@ -120,7 +120,8 @@ impl Manifest {
     /// # Errors
     /// [`ManifestError`] names the file.
     pub fn read(path: &Path) -> Result<Self, ManifestError> {
-        let json = std::fs::read_to_string(path)
+        let json = std::fs::read(path)
+            .and_then(|bytes| Ok(whisp_base::text::decode(&bytes)?))
             .map_err(|source| ManifestError::Unreadable { path: path.to_owned(), source })?;
         let manifest = Self::parse(&json)
             .map_err(|source| ManifestError::Invalid { path: path.to_owned(), source: Box::new(source) })?;
@@ -228,23 +229,9 @@ fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ByteSize, D::Error
     Ok(text.size())
 }
 
-/// Parses a duration in Scala's syntax, such as `2 minutes`.
+/// OpenWhisk writes durations in Scala's syntax, such as `2 minutes`, which the common grammar includes.
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (count, unit) = text.split_at(digits);
-    let nanoseconds: u64 = match unit.trim() {
-        "d" | "day" | "days" => 86_400_000_000_000,
-        "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000_000_000,
-        "m" | "min" | "mins" | "minute" | "minutes" => 60_000_000_000,
-        "s" | "sec" | "secs" | "second" | "seconds" => 1_000_000_000,
-        "ms" | "milli" | "millis" | "millisecond" | "milliseconds" => 1_000_000,
-        "µs" | "micro" | "micros" | "microsecond" | "microseconds" => 1_000,
-        "ns" | "nano" | "nanos" | "nanosecond" | "nanoseconds" => 1,
-        _ => return Err(D::Error::custom(format!("{text:?} is not a duration such as \"2 minutes\""))),
-    };
-    let total = count.parse().ok().and_then(|count: u64| count.checked_mul(nanoseconds));
-    total.map(Duration::from_nanos).ok_or_else(|| D::Error::custom(format!("{text:?} is not a valid duration")))
+    whisp_base::units::parse_duration(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ pub(super) fn http_client(url: &Url, tls: &Tls) -> Result<blocking::Client, Erro
 }
 
 pub(crate) fn roots(path: &Path) -> Result<Vec<Certificate>, Error> {
-    let pem = text::decode(text::read_bytes(path, MAX_PEM_BYTES)?).unwrap_or_default();
+    let pem = text::read_to_search(path, MAX_PEM_BYTES)?;
     Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|roots| !roots.is_empty()).ok_or_else(|| {
         Error::Usage(format!("File '{}' holds no PEM certificate; `whisp tls ca` prints a cluster's", path.display()))
     })

@@ -58,7 +58,7 @@ impl Filter {
     /// If its ignore file is unreadable or has an invalid line.
     pub fn of(root: &Path) -> Result<Self, Error> {
         let path = platform::simplified(root).join(IGNORE_FILE);
-        let text = if path.exists() { text::read(&path, MAX_IGNORE_BYTES)? } else { String::new() };
+        let text = if path.exists() { text::read_list(&path, MAX_IGNORE_BYTES)? } else { String::new() };
         let own = text.lines().flat_map(|line| line.split('\r')).zip(1..);
         let mut builder = GitignoreBuilder::new(".");
         for (line, number) in CLUTTER.into_iter().map(|line| (line, 0)).chain(own) {

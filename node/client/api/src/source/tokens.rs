@@ -62,10 +62,8 @@ impl RegistryFile {
     /// # Errors
     /// If it is unreadable or too large.
     pub fn read_cleaned(self, path: &Path) -> Result<(String, bool), Error> {
-        let bytes = text::read_bytes(path, MAX_FILE_BYTES)?;
-        let lossy = || String::from_utf8_lossy(&bytes).into_owned();
         // UTF-16 without a byte order mark would hide a token between NULs.
-        let text = text::decode(bytes.clone()).unwrap_or_else(lossy).replace('\0', "");
+        let text = text::read_to_search(path, MAX_FILE_BYTES)?.replace('\0', "");
         let cleaned = self.without_tokens(&text);
         let had_tokens = cleaned != text;
         Ok((cleaned, had_tokens))

@@ -178,7 +178,7 @@ fn variables_in(path: &Path) -> Vec<String> {
         let value = r#"("(?:\\.|[^"\\])*"|'[^']*'|`[^`]*`|[^\s=#])"#;
         Regex::new(&format!("{name}{value}")).expect("the pattern is valid")
     });
-    let text = text::read(path, MAX_FILE_BYTES).unwrap_or_default();
+    let text = text::read_to_search(path, MAX_FILE_BYTES).unwrap_or_default();
     let assignments = ASSIGNMENT.captures_iter(&text).filter(|found| !["\"\"", "''"].contains(&&found[2]));
     assignments.map(|found| found[1].to_owned()).collect()
 }

@@ -74,7 +74,7 @@ fn authorization(node: &RemoteNode) -> Result<HeaderValue, CliError> {
             (TOKEN_VARIABLE.to_owned(), std::env::var(TOKEN_VARIABLE).map_err(|_| CliError::Usage(missing))?)
         }
     };
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let token = text.trim();
     // Anything else may be another secret, which must not be sent.
     let value = HeaderValue::try_from(format!("Bearer {token}")).ok().filter(|_| token.starts_with(ADMIN_TOKEN_PREFIX));
     let invalid = || CliError::Usage(format!("{source} holds no admin token; get one with `whisp admin-token create`"));
@@ -89,10 +89,10 @@ fn roots(path: &Path) -> Result<Vec<Certificate>, CliError> {
     roots.ok_or_else(|| CliError::Usage(format!("{} holds no PEM certificate", path.display())))
 }
 
-/// Decodes the UTF-16 that `>` writes in Windows PowerShell. Comments in a PEM file may have any other encoding.
+/// Tokens and certificates are ASCII, and comments in a PEM file may have any encoding.
 fn read(path: &Path) -> Result<String, CliError> {
     let bytes = fs::read(path).map_err(|error| CliError::Usage(format!("cannot read {}: {error}", path.display())))?;
-    Ok(whisp_client::text::decode(bytes.clone()).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned()))
+    Ok(whisp_base::text::scan(&bytes))
 }
 
 pub(super) fn unreachable(node: &RemoteNode, error: &(dyn Error + 'static)) -> CliError {

@@ -66,6 +66,5 @@ fn read(path: &Path) -> io::Result<String> {
     if source.take(MAX_FILE + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE {
         return Err(io::Error::other(format!("a token has at most {MAX_TOKEN_LENGTH} bytes")));
     }
-    let text = whisp_client::text::decode(bytes).ok_or_else(|| io::Error::other("it is not valid UTF-8"))?;
-    Ok(text.trim().to_owned())
+    Ok(whisp_base::text::decode(&bytes)?.trim().to_owned())
 }

@@ -49,8 +49,9 @@ struct Stage {
 pub(super) fn read(tree: &FileTree, location: Location) -> Result<Recipe, PlanRefusal> {
     let file = &location.file;
     // A comment in a legacy encoding does not disturb Docker.
-    let lossy = || Some(String::from_utf8_lossy(&tree.head(file, MAX_BYTES as u64 + 1)?).into_owned());
-    let Some(text) = tree.read(file).or_else(lossy) else { refuse!("{file} is not readable") };
+    let Some(text) = tree.read(file) else {
+        refuse!("{file} is not text, or exceeds the limit of {} KB", MAX_BYTES >> 10)
+    };
     if text.len() > MAX_BYTES {
         refuse!("{file} exceeds the limit of {} KB", MAX_BYTES >> 10);
     }

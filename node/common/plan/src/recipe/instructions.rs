@@ -54,7 +54,6 @@ impl Instruction {
 /// # Errors
 /// If a here-document has no end.
 pub(super) fn split(text: &str) -> Result<Vec<Instruction>, String> {
-    let text = text.trim_start_matches('\u{feff}');
     let (escape, mut lines) = (escape_of(text), text.lines());
     let mut instructions = Vec::new();
     while let Some(line) = next_line(&mut lines, escape) {
@@ -121,7 +120,7 @@ mod tests {
     #[test]
     fn lines_continue_across_comments_with_the_declared_escape() {
         let expected = [r#"COPY ["from=a b"] x y []"#];
-        assert_eq!(outline("\u{feff}COPY --from=\"a b\" \\ \n# why\n\n x y\\"), expected);
+        assert_eq!(outline("COPY --from=\"a b\" \\ \n# why\n\n x y\\"), expected);
         assert_eq!(outline("# syntax=x\n# escape = `\nCOPY --from='a b' x`\n y"), expected);
         assert_eq!(outline("# no directive\n# escape=`\nWORKDIR a`\nUSER b").len(), 2);
     }

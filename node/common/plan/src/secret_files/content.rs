@@ -3,7 +3,9 @@
 //! Every upload passes here. A pattern that searches a whole file therefore begins with one literal, which `regex` finds
 //! with `memmem`. Alternatives at its start would have an automaton read every byte.
 
-use super::{Head, decoded, extension, is_example};
+use whisp_base::text::scan;
+
+use super::{Head, extension, is_example};
 use crate::{paths::file_name, server_signs::SCRIPT_EXTENSIONS};
 
 /// Enough to tell text from other data, of which no more is read.
@@ -69,7 +71,7 @@ fn text_after(start: &[u8], head: Head<'_>) -> Option<String> {
     if start.contains(&0) && !matches!(start, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return None;
     }
-    Some(if (start.len() as u64) < PROBE_BYTES { decoded(start) } else { decoded(&head(TEXT_BYTES)?) })
+    Some(if (start.len() as u64) < PROBE_BYTES { scan(start) } else { scan(&head(TEXT_BYTES)?) })
 }
 
 /// An unencrypted one, which has every key and secret of its cluster. A version follows the name of the format.

@@ -1,6 +1,8 @@
 //! Recognizes the data files that are named after the credentials in them.
 
-use super::{HEAD_BYTES, Head, content, decoded, is_data, settings};
+use whisp_base::text::scan;
+
+use super::{HEAD_BYTES, Head, content, is_data, settings};
 use crate::paths::{file_name, has_extension};
 
 /// Beside `secrets`, these words say whose they are or where they apply.
@@ -50,7 +52,7 @@ const QUALIFIERS: [&str; 40] = [
 /// A file such as `secrets.json`, unless it is a template that takes its values from elsewhere, or a deployment file.
 pub(super) fn has_credentials(name: &str, head: Head<'_>) -> bool {
     let base = file_name(name).to_lowercase();
-    let text = || head(HEAD_BYTES).map(|bytes| decoded(&bytes));
+    let text = || head(HEAD_BYTES).map(|bytes| scan(&bytes));
     if matches!(base.as_str(), "deployment.yaml" | "deployment.yml") {
         let with_values = pattern!(r"(?ms)^(?:project|application|packages):.*^\s+(?:inputs|env|credential):");
         return text().is_some_and(|text| with_values.is_match(&text));

@@ -9,11 +9,12 @@ use protocol::{
     app::{App, ingress::AppAccess},
     entity::{Action, Entity, Exec},
 };
+use whisp_base::text;
 use whisp_jobs::archive::listing::{self, ListedFile};
 use whisp_plan::{
     paths::{file_name, join},
     secret_files::{self, IGNORE_FILE, PublishedNames},
-    site_login, text,
+    site_login,
 };
 use whisp_public_api::settings::{Annotated, Subject, protection};
 use whisp_site_rules::{Project, READ_LIMIT, SiteRules, is_named_in};
@@ -65,7 +66,7 @@ pub(super) fn check_files(action: &Action, code: &Bytes, access: AppAccess) -> R
     {
         return Err(EntityError::bad_request(format!("The file {refusal}.")));
     }
-    let ignore_file = head(IGNORE_FILE, MAX_IGNORE_BYTES).and_then(text::decode).unwrap_or_default();
+    let ignore_file = text::scan(&head(IGNORE_FILE, MAX_IGNORE_BYTES).unwrap_or_default());
     if !app.no_web {
         let project = Project { head: &head, is_excluded: &|path| is_named_in(&ignore_file, path) };
         check_rules(&project, dir, &served, source.len() < code.len())

@@ -110,7 +110,8 @@ pub(super) fn problem_type(error: &TlsError) -> Option<&str> {
 
 fn roots(path: &Path) -> Result<Vec<Certificate>, TlsError> {
     let pem = std::fs::read(path).map_err(|source| TlsError::Unreadable { path: path.to_owned(), source })?;
-    let roots = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(path, &error))?;
+    let roots = Certificate::from_pem_bundle(whisp_base::text::scan(&pem).as_bytes())
+        .map_err(|error| unusable(path, &error))?;
     if roots.is_empty() {
         return Err(TlsError::File { path: path.to_owned(), reason: "it holds no PEM certificate".to_owned() });
     }

@@ -156,7 +156,7 @@ impl Archive {
         };
         for (name, entry) in self.entries.iter().filter(|(name, _)| references::is_searched(name) || is_started(name)) {
             if let Entry::File(file) = entry
-                && let Ok(text) = text::read(&file.path, MAX_SOURCE_BYTES)
+                && let Ok(text) = text::read_to_search(&file.path, MAX_SOURCE_BYTES)
             {
                 check(name, &text)?;
             }

@@ -78,14 +78,9 @@ impl IgnoreFile {
         if !path.is_file() {
             return Ok(None);
         }
-        let bytes = text::read_bytes(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
-        // Another encoding does no harm in a comment.
-        let text = text::decode(bytes.clone()).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
+        let text = text::read_list(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
         let lines: Vec<String> =
             text.split(['\n', '\r']).filter(|line| !line.starts_with('#')).map(str::to_owned).collect();
-        if lines.iter().any(|line| line.contains(['\0', char::REPLACEMENT_CHARACTER])) {
-            return Err(format!("`{}` is not UTF-8 text; save it as UTF-8", path.display()));
-        }
         Self::new(directory, lines).map(Some)
     }
 

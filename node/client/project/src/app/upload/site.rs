@@ -88,7 +88,7 @@ impl<'a> Site<'a> {
         let mut used = self.used_from_outside();
         // A manifest with a key in it still says which files are functions.
         for path in secrets.iter().map(|name| self.upload.root.join(name)).filter(|path| path.is_file()) {
-            let read = || text::read(&path, content::MAX_BYTES).ok();
+            let read = || text::read_to_search(&path, content::MAX_BYTES).ok();
             if let Some(PrivateContent::Project(manifest)) = content::examine(&path.to_string_lossy(), read) {
                 used.extend(path.parent().into_iter().flat_map(|directory| files_used_by(&manifest, directory)));
             }
@@ -96,7 +96,7 @@ impl<'a> Site<'a> {
         for name in self.candidates() {
             let path = self.upload.root.join(name);
             let is_small = self.upload.files[name] <= content::MAX_BYTES;
-            let read = || is_small.then(|| text::read(&path, content::MAX_BYTES).ok()).flatten();
+            let read = || is_small.then(|| text::read_to_search(&path, content::MAX_BYTES).ok()).flatten();
             let (head, served_name) = (filter::head(&path), below(self.served(), name));
             // The filter lets the keys of installed packages pass, but visitors get none.
             let is_private = || {
@@ -195,7 +195,7 @@ impl<'a> Site<'a> {
             if !has_extension(name, &["html", "htm", "js", "mjs"]) {
                 continue;
             }
-            let text = text::read(&self.upload.root.join(name), MAX_SOURCE_BYTES).unwrap_or_default();
+            let text = text::read_to_search(&self.upload.root.join(name), MAX_SOURCE_BYTES).unwrap_or_default();
             for referenced in shared.extract_if(.., |name| mentions(&text, file_name(name))) {
                 withheld.remove(referenced);
                 unread.push(referenced);

@@ -1,6 +1,7 @@
 //! Reads the `pom.xml` of a Maven project and of its modules. Parents in a repository are not read.
 
 use quick_xml::{Reader, events::Event};
+use whisp_base::text;
 
 use crate::{
     FileTree, PlanRefusal,
@@ -71,14 +72,12 @@ impl Reactor {
 impl Pom {
     fn read(tree: &FileTree, dir: String) -> Result<Self, PlanRefusal> {
         let file = join(&dir, POM);
-        let text = match tree.configuration(&file) {
-            Ok(text) => text.unwrap_or_default(),
-            // XML may declare another encoding, and all that is read here is ASCII.
-            Err(refusal) => match tree.head(&file, MAX_BYTES).filter(|bytes| (bytes.len() as u64) < MAX_BYTES) {
-                Some(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-                None => return Err(refusal),
-            },
-        };
+        let bytes = tree.head(&file, MAX_BYTES + 1).unwrap_or_default();
+        if bytes.len() as u64 > MAX_BYTES {
+            refuse!("{file} exceeds the limit of {} MB", MAX_BYTES >> 20);
+        }
+        // XML may declare another encoding, and all that is read here is ASCII.
+        let text = text::scan(&bytes);
         let mut values = values(&text).map_err(|cause| format!("{file} is not valid XML: {cause}"))?;
         values.retain(|(path, _)| !CONDITIONAL.iter().any(|section| path.starts_with(section)));
         Ok(Self { dir, values })

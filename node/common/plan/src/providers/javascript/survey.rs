@@ -52,6 +52,6 @@ pub fn installation_files(tree: &FileTree) -> Vec<&'static str> {
 /// Whether the package manager refuses a lockfile that has members which are absent.
 pub fn needs_all_members(tree: &FileTree) -> bool {
     let is_berry =
-        tree.head("yarn.lock", 1024).is_some_and(|head| String::from_utf8_lossy(&head).contains("__metadata:"));
+        tree.head("yarn.lock", 1024).is_some_and(|head| whisp_base::text::scan(&head).contains("__metadata:"));
     is_berry || tree.has_any(&[YARN_SETTINGS, "bun.lock", "bun.lockb"])
 }

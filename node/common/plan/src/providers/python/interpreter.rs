@@ -131,7 +131,7 @@ fn required(project: &Project<'_>, warnings: &mut Vec<String>) -> Option<Declara
         .or(project.tool("poetry")["dependencies"]["python"].as_str());
     let (text, file) = declared.map(|text| (text.to_owned(), project.path(PYPROJECT))).or_else(|| {
         // The key is in the first lines.
-        let head = String::from_utf8_lossy(&project.tree.head(&project.path("uv.lock"), 256)?).into_owned();
+        let head = whisp_base::text::scan(&project.tree.head(&project.path("uv.lock"), 256)?);
         let line = head.lines().find(|line| line.starts_with("requires-python"))?;
         Some((
             toml::from_str::<toml::Table>(line).ok()?.get("requires-python")?.as_str()?.to_owned(),

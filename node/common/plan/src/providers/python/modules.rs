@@ -1,5 +1,7 @@
 //! What a Python source file shows of apps. It is searched as text, so it may be written for any version.
 
+use whisp_base::text;
+
 use super::NAME;
 use crate::{
     FileTree,
@@ -68,8 +70,7 @@ fn rows() -> impl Iterator<Item = FoundApp> {
 impl Module {
     pub fn read(tree: &FileTree, path: &str) -> Option<Self> {
         // A module may declare any encoding.
-        let text =
-            String::from_utf8_lossy(&tree.head(path, MAX_BYTES)?).trim_start_matches('\u{feff}').replace('\r', "\n");
+        let text = text::scan(&tree.head(path, MAX_BYTES)?).replace('\r', "\n");
         let statements = text.lines().map(str::trim_start).filter_map(|line| match line.split_once(' ')? {
             ("from", rest) => rest.split_once(" import").map(|(module, _)| module),
             ("import", rest) => Some(rest),

@@ -1,5 +1,7 @@
 //! pip's requirements files. The installer parses the requirements; this module finds the files that they need.
 
+use whisp_base::text;
+
 use super::{
     compatibility,
     dependencies::{Dependencies, RequirementList, name_of, require_path},
@@ -10,7 +12,7 @@ use crate::{
     BuildStep, PlanRefusal,
     paths::{has_extension, parent, resolve},
     programs::EnvironmentFile,
-    shell, text,
+    shell,
 };
 
 pub(super) const REQUIREMENTS: &str = "requirements.txt";
@@ -161,10 +163,9 @@ impl<'a> Reader<'a> {
         if bytes.len() as u64 > MAX_FILE_BYTES {
             refuse!("{file} exceeds the limit of {} MB", MAX_FILE_BYTES >> 20);
         }
-        let decoded = text::decode(bytes.clone());
-        // Only comments have other than ASCII. PowerShell's `>>` appends UTF-16 without a mark to any file.
-        self.is_repaired |= decoded.as_ref().is_none_or(|text| text.contains('\0'));
-        Ok(decoded.unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned()).replace(['\0', '\u{fffd}'], ""))
+        // Installers refuse a comment in another encoding.
+        self.is_repaired |= text::decode(&bytes).is_err();
+        Ok(text::decode_list(&bytes).map_err(|error| format!("{file}: {error}"))?)
     }
 
     fn add_line(&mut self, file: &str, role: Role, line: &str) -> Result<(), PlanRefusal> {

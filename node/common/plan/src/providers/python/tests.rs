@@ -111,14 +111,15 @@ fn the_version_is_the_declared_one_or_suits_the_pins() {
 #[test]
 fn requirements_are_read_as_windows_saves_them() {
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
-    for bytes in [
-        utf16("\u{feff}pywin32==306\r\nidna==3.6\r\n"),
-        [b"pywin32\r\n".to_vec(), utf16("idna==3.6\r\n")].concat(),
-        b"# caf\xe9\nidna\\\n==3.6 # pinned".to_vec(),
-    ] {
+    for bytes in [utf16("\u{feff}pywin32==306\r\nidna==3.6\r\n"), b"# caf\xe9\nidna\\\n==3.6 # pinned".to_vec()] {
         let tree = FileTree::memory([("app.py", FLASK.into()), ("requirements.txt", bytes)]);
         let step = plan_app(&tree, &PlanSettings::default()).unwrap().install.steps.remove(0);
         assert!(matches!(&step.operation, StepOperation::Write { text, .. } if text == "idna==3.6\n"), "{step:?}");
+    }
+    for bytes in [[b"six\r\n".to_vec(), utf16("idna\r\n")].concat(), b"six\n./caf\xe9".to_vec()] {
+        let tree = FileTree::memory([("app.py", FLASK.into()), ("requirements.txt", bytes)]);
+        let refusal = plan_app(&tree, &PlanSettings::default()).unwrap_err().message;
+        assert!(refusal.starts_with("requirements.txt: line 2 is not UTF-8"), "{refusal}");
     }
 }
 

@@ -120,7 +120,7 @@ impl Client {
     pub async fn new(account: Account, timeout: Duration, max_response: usize) -> Result<Self, ClientError> {
         // CouchDB needs no redirects, and one could pass an IAM key to another server.
         let builder = whisp_egress::http_client().redirect(Policy::none());
-        let pem = account.ca_certificate.as_deref().unwrap_or_default().trim_start_matches('\u{feff}');
+        let pem = whisp_base::text::scan(account.ca_certificate.as_deref().unwrap_or_default().as_bytes());
         let certificates = Certificate::from_pem_bundle(pem.as_bytes())
             .map_err(|_| ClientError::Other("cannot parse caCertificate".into()))?;
         let needs_system_roots = matches!(&account.credentials, Credentials::Iam { url, .. } if url.scheme() == "https")

@@ -45,7 +45,7 @@ pub(super) fn modules<'a>(site: &'a Site<'_>, source: &BTreeSet<String>) -> BTre
         others.partition(|name| secret_files::is_backend_code(below(site.served(), name)));
     let mut unread: Vec<&String> = source.iter().collect();
     while let Some(name) = unread.pop() {
-        let text = text::read(&site.upload.root.join(name), MAX_SOURCE_BYTES).unwrap_or_default();
+        let text = text::read_to_search(&site.upload.root.join(name), MAX_SOURCE_BYTES).unwrap_or_default();
         let imports = RELATIVE_IMPORT.captures_iter(&text);
         for path in imports.filter_map(|import| paths::resolve(paths::parent(name), &import[1])) {
             if let Some(module) = ENDINGS.iter().find_map(|ending| others.take(&format!("{path}{ending}"))) {
