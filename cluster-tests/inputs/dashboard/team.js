@@ -37,8 +37,9 @@ async function secrets({ page, open, api, until, press, fill, submit, submitAndF
   await open('/secrets');
   await until(async () => assert.deepEqual((await cells('Secrets'))[1].slice(0, 2), ['PEM', 'shop/show, site']));
   await press('Delete PEM');
-  await submitAndFail('The secret is used by shop/show, site');
-  await dialog.getByText('Force, even').click();
+  await submitAndFail('Nothing was changed');
+  await dialog.getByText('shop/show, site').waitFor();
+  await dialog.getByText('Accept this loss').click();
   await submit();
   await open('/apps/site?tab=settings');
   await page.getByText('Calls fail until these secrets are set again or detached: PEM').waitFor();

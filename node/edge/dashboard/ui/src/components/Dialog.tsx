@@ -5,15 +5,19 @@ import { Heading } from 'react-aria-components/Heading';
 import { Modal, ModalOverlay } from 'react-aria-components/Modal';
 import { flushSync } from 'react-dom';
 
+import type { Check, NoCheck } from '../api/dependents';
 import { useWrite } from '../api/queries';
 import { Button, IconButton } from './Button';
+import { useDependents, type Clearance } from './Dependents';
 import { Notice } from './states';
 
 interface DialogProps {
   title: string;
   submitLabel: string;
+  /** What the dialog deletes or replaces. `onSubmit` runs only once the user has accepted what would be lost. */
+  check: Check | NoCheck;
   /** If it resolves, the dialog closes and all queries reload. If it rejects, the dialog shows the error. */
-  onSubmit: () => Promise<unknown>;
+  onSubmit: (clearance: Clearance) => Promise<unknown>;
   onClose: () => void;
   children: ReactNode;
 }
@@ -48,12 +52,14 @@ export function InfoDialog({ title, onClose, children }: Pick<DialogProps, 'titl
 function ModalForm({
   title,
   submitLabel,
+  check,
   onSubmit,
   onClose,
   children,
   role,
 }: DialogProps & { role: 'dialog' | 'alertdialog' }) {
-  const write = useWrite(onSubmit);
+  const dependents = useDependents(check);
+  const write = useWrite(async () => onSubmit(await dependents.clear()));
   const isDestructive = role === 'alertdialog';
   return (
     <ModalOverlay className="overlay" isOpen onOpenChange={onClose} isKeyboardDismissDisabled={write.isPending}>
@@ -69,6 +75,7 @@ function ModalForm({
           >
             <Heading slot="title">{title}</Heading>
             {children}
+            {dependents.findings}
             {write.error && <Notice tone="danger">{write.error.message}</Notice>}
             <div className="row end">
               <Button onPress={onClose} autoFocus={isDestructive} isDisabled={write.isPending}>

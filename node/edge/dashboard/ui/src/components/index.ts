@@ -14,6 +14,7 @@ export {
   TIMESTAMP_WIDTHS,
   type Tone,
 } from './content';
+export type { Clearance } from './Dependents';
 export { ConfirmDialog, FormDialog, InfoDialog } from './Dialog';
 export { JsonField, SearchField, Segmented, Select, Switch, TextField } from './fields';
 export { Icon, type IconName } from './Icon';

@@ -1,5 +1,6 @@
 import { useEffect, useState } from 'react';
 
+import { deletes } from '../../api/dependents';
 import { annotation, textAnnotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { useApi, useConfig } from '../../api/queries';
@@ -127,12 +128,13 @@ export function ActionPage({ name }: { name: string }) {
       </Loaded>
       {isDeleting && (
         <ConfirmDialog
+          check={deletes('action', name)}
           title={`Delete ${name}?`}
           submitLabel="Delete action"
           onSubmit={remove}
           onClose={() => setDeleting(false)}
         >
-          <p>Its code, settings and history cannot be restored. Sequences, rules and APIs that use it will fail.</p>
+          <p>Its code, settings and earlier versions cannot be restored. Whatever calls it will fail.</p>
         </ConfirmDialog>
       )}
     </Page>

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { replaces } from '../../api/dependents';
 import { annotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import type { Action } from '../../api/types';
@@ -53,7 +54,7 @@ export function Settings({ name, action, isReadOnly }: { name: string; action: A
         />
       </Card>
       {isEditable && (
-        <Parameters kind="action" path={apiPath('actions', name)} app={isApp(action) ? name : undefined} />
+        <Parameters kind="action" name={name} path={apiPath('actions', name)} app={isApp(action) ? name : undefined} />
       )}
       <div className="columns">
         {!isEditable && <KeyValues title="Parameters" entries={action.parameters} />}
@@ -88,7 +89,13 @@ function EditSettings({ name, action, onClose }: { name: string; action: Action;
     toast('Settings saved');
   }
   return (
-    <FormDialog title="Edit settings" submitLabel="Save" onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={replaces('action', name)}
+      title="Edit settings"
+      submitLabel="Save"
+      onSubmit={save}
+      onClose={onClose}
+    >
       {LIMITS.map(([key, label], index) => (
         <TextField
           key={key}

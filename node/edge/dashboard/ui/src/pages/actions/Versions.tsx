@@ -1,6 +1,7 @@
 /** An action's history with errors and latency per version, rollback, and the canary's controls. */
 import { useState } from 'react';
 
+import { replaces } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { hasRollouts, isActive, rollOut, type Rollout } from '../../api/rollouts';
@@ -174,7 +175,7 @@ function History({ name, isApp = false, versions }: VersionsProps & { versions: 
             </Button>
           }
         >
-          History is off, so updates keep no earlier version to roll back to.
+          History is off, because <code>keep-versions</code> is 0. Updates keep no earlier version to roll back to.
         </Notice>
       )}
       {error && <Notice tone="warning">Errors and latency could not be loaded. {error.message}</Notice>}
@@ -198,7 +199,13 @@ function History({ name, isApp = false, versions }: VersionsProps & { versions: 
       {dialog === 'keep' && <KeepDialog name={name} canary={stable && current.weight} onClose={close} />}
       {dialog === 'split' && <SplitDialog name={name} current={current} earlier={earlier} onClose={close} />}
       {dialog === 'promote' && (
-        <FormDialog title="Promote the canary?" submitLabel="Promote" onSubmit={() => decide(dialog)} onClose={close}>
+        <FormDialog
+          check={replaces('action', name)}
+          title="Promote the canary?"
+          submitLabel="Promote"
+          onSubmit={() => decide(dialog)}
+          onClose={close}
+        >
           <p>
             Version {current.version} will receive all {unit}.
           </p>
@@ -206,7 +213,13 @@ function History({ name, isApp = false, versions }: VersionsProps & { versions: 
         </FormDialog>
       )}
       {dialog === 'abort' && (
-        <ConfirmDialog title="Abort the canary?" submitLabel="Abort" onSubmit={() => decide(dialog)} onClose={close}>
+        <ConfirmDialog
+          check={replaces('action', name)}
+          title="Abort the canary?"
+          submitLabel="Abort"
+          onSubmit={() => decide(dialog)}
+          onClose={close}
+        >
           <p>A copy of the stable version will become the current one and receive all {unit}.</p>
         </ConfirmDialog>
       )}
@@ -224,7 +237,13 @@ function KeepDialog({ name, canary, onClose }: { name: string; canary: number | 
     toast('History is on');
   }
   return (
-    <FormDialog title="Turn on history" submitLabel="Turn on" onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={replaces('action', name)}
+      title="Turn on history"
+      submitLabel="Turn on"
+      onSubmit={save}
+      onClose={onClose}
+    >
       <TextField
         label="Versions to keep"
         description="Sets the annotation keep-versions. Earlier versions retain their parameters, including secrets."
@@ -255,6 +274,7 @@ function RollbackDialog({ name, isApp, target, onClose }: RollbackProps) {
   }
   return (
     <ConfirmDialog
+      check={replaces('action', name)}
       title={`Roll back to ${target.version}?`}
       submitLabel="Roll back"
       onSubmit={rollBack}
@@ -286,7 +306,7 @@ function SplitDialog({ name, current, earlier, onClose }: SplitProps) {
     toast('Canary saved');
   }
   return (
-    <FormDialog title="Canary" submitLabel="Save" onSubmit={save} onClose={onClose}>
+    <FormDialog check={replaces('action', name)} title="Canary" submitLabel="Save" onSubmit={save} onClose={onClose}>
       <TextField
         label="Percentage"
         description={`The share of traffic that goes to version ${current.version}.`}

@@ -1,6 +1,7 @@
 /** Queued and running activations, and their cancellation. */
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import {
@@ -113,6 +114,7 @@ interface CancelDialogProps {
 export function CancelDialog({ active, onClose }: CancelDialogProps) {
   return (
     <ConfirmDialog
+      check={noCheck('The user chooses the very work that ends.')}
       title={`Cancel ${active.name}?`}
       submitLabel="Stop the activation"
       onSubmit={() => cancel(active.activationId)}

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { request } from '../../api/http';
 import { Button, ConfirmDialog, FormDialog, Notice, toast } from '../../components';
 import { takesWork } from './overview';
@@ -30,7 +31,7 @@ export function DrainButton({ overview, node }: { overview: Overview; node: Memb
         {operation}
       </Button>
       {pending === 'Drain' && (
-        <ConfirmDialog {...dialog}>
+        <ConfirmDialog {...dialog} check={noCheck('A drained node finishes its work.')}>
           <p>
             Node {node.id} {node.address && `at ${node.address}`} finishes its running activations, takes no new work
             and hands over the Raft groups that it leads. It stays drained after a restart.
@@ -39,7 +40,7 @@ export function DrainButton({ overview, node }: { overview: Overview; node: Memb
         </ConfirmDialog>
       )}
       {pending === 'Undrain' && (
-        <FormDialog {...dialog}>
+        <FormDialog {...dialog} check={noCheck('It only lets a node take work again.')}>
           <p>The node will run activations and lead Raft groups again.</p>
         </FormDialog>
       )}

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { CREATES, noCheck } from '../../api/dependents';
 import { request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import {
@@ -106,6 +107,7 @@ function Cache({ node, report }: { node: string; report: Report }) {
       </div>
       {pulling !== undefined && (
         <FormDialog
+          check={CREATES}
           title="Pull an image"
           submitLabel="Pull"
           onClose={() => setPulling(undefined)}
@@ -120,6 +122,7 @@ function Cache({ node, report }: { node: string; report: Report }) {
       )}
       {removing !== undefined && (
         <ConfirmDialog
+          check={noCheck('It only clears a cache.')}
           title="Remove this image?"
           submitLabel="Remove image"
           onClose={() => setRemoving(undefined)}

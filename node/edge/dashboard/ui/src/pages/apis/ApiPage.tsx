@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import {
   Button,
   Card,
@@ -71,6 +72,7 @@ export function ApiPage({ basePath }: { basePath: string }) {
       </Loaded>
       {isDeleting && (
         <ConfirmDialog
+          check={noCheck('No work waits on an API, and the text names the keys that go with it.')}
           title={`Delete API ${basePath}?`}
           submitLabel="Delete API"
           onSubmit={remove}

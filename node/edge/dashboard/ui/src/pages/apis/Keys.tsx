@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { CREATES, noCheck, REVOKES } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import {
@@ -124,6 +125,7 @@ export function Keys({ api }: { api: Api }) {
       {dialog === 'require' && <RequireDialog api={api} onClose={close} />}
       {revoking && (
         <ConfirmDialog
+          check={REVOKES}
           title={`Revoke key ${revoking.name || revoking.id}?`}
           submitLabel="Revoke key"
           onSubmit={() => revoke(revoking)}
@@ -168,7 +170,13 @@ function IssueDialog({
   const issue = async () =>
     onIssued(await request('POST', apiPath('apikeys'), { query: { api: api.basePath }, body: { name: name.trim() } }));
   return (
-    <FormDialog title={`New key for ${api.basePath}`} submitLabel="Issue key" onSubmit={issue} onClose={onClose}>
+    <FormDialog
+      check={CREATES}
+      title={`New key for ${api.basePath}`}
+      submitLabel="Issue key"
+      onSubmit={issue}
+      onClose={onClose}
+    >
       <TextField
         label="Name (optional)"
         description="Who will use it. Usage and responses show this name."
@@ -196,14 +204,15 @@ function RequireDialog({ api, onClose }: { api: Api; onClose: () => void }) {
   }
   return (
     <ConfirmDialog
+      check={noCheck('It only adds a policy, and refuses to replace one.')}
       title={`Require keys for ${api.basePath}?`}
       submitLabel="Require keys"
       onSubmit={requireKeys}
       onClose={onClose}
     >
       <p>
-        Calls without a valid <code>x-api-key</code> header get 401 at once. Deploying a document without this policy
-        makes the API public again.
+        Calls without a valid <code>x-api-key</code> header get 401 at once. From then on, a document that only omits
+        this policy is refused.
       </p>
       <p>The own URLs of its web actions and the host names of its apps close too.</p>
     </ConfirmDialog>

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { CREATES } from '../../api/dependents';
 import { annotation, nameWithin } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
 import { useConfig } from '../../api/queries';
@@ -69,6 +70,7 @@ export function OperationDialog({ basePath: given, onClose }: { basePath?: strin
 
   return (
     <FormDialog
+      check={CREATES}
       title={given ? `New operation in ${given}` : 'New API'}
       submitLabel={given ? 'Add operation' : 'Create API'}
       onSubmit={create}

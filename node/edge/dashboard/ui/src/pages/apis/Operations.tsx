@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { nameWithin } from '../../api/entities';
 import { useRefusal } from '../../api/role';
 import { useNamespace } from '../../api/session';
@@ -129,6 +130,7 @@ export function Operations({ api, domains }: { api: Api; domains: string[] }) {
       {isAdding && <OperationDialog basePath={api.basePath} onClose={() => setAdding(false)} />}
       {deleting && (
         <ConfirmDialog
+          check={noCheck('No work waits on an operation, and the node keeps its policies.')}
           title={`Delete ${deleting}?`}
           submitLabel="Delete operation"
           onSubmit={() => remove(deleting)}

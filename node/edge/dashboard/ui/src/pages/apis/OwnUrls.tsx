@@ -1,6 +1,7 @@
 /** Whether an API's key or token policy closes the own URLs and host names of its actions. */
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { nameWithin } from '../../api/entities';
 import { useNamespace } from '../../api/session';
 import { Button, Card, ConfirmDialog, Facts, toast } from '../../components';
@@ -42,6 +43,7 @@ export function OwnUrls({ api, operations }: { api: Api; operations: (Operation 
       />
       {wanted && (
         <ConfirmDialog
+          check={noCheck('It changes a setting that can be changed back.')}
           title={`${verb(wanted)} the own URLs behind ${api.basePath}?`}
           submitLabel={verb(wanted)}
           onSubmit={() => save(wanted)}

@@ -1,6 +1,7 @@
 /** Who may reach an app, and whether it redirects to HTTPS. */
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { Button, Card, FormDialog, Loaded, Notice, Select, Switch, toast } from '../../components';
@@ -52,7 +53,13 @@ function ChangeAccess({ name, stored, onClose }: { name: string; stored: Ingress
     toast(`Changed the access to ${name}`);
   }
   return (
-    <FormDialog title={`Access to ${name}`} submitLabel="Save" onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={noCheck('It changes a setting that can be changed back.')}
+      title={`Access to ${name}`}
+      submitLabel="Save"
+      onSubmit={save}
+      onClose={onClose}
+    >
       <Select label="Level" options={LEVELS} value={access ?? stored.access} onChange={setAccess} />
       <p>{ADMITTED[access ?? stored.access]}</p>
       <Switch

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { deletes, noCheck } from '../../api/dependents';
 import { annotation, textAnnotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
@@ -175,7 +176,13 @@ export function AppRecords({ name }: { name: string }) {
 function RestartApp({ name, onClose }: { name: string; onClose: () => void }) {
   const restart = () => rollOut(name, { operation: 'restart' }).then(() => toast(`Restarted ${name}`));
   return (
-    <FormDialog title={`Restart ${name}?`} submitLabel="Restart app" onSubmit={restart} onClose={onClose}>
+    <FormDialog
+      check={noCheck('The app keeps its version, and its work.')}
+      title={`Restart ${name}?`}
+      submitLabel="Restart app"
+      onSubmit={restart}
+      onClose={onClose}
+    >
       <p>Its servers and workers are replaced once a new server has started.</p>
     </FormDialog>
   );
@@ -191,7 +198,13 @@ function DeleteApp({ app: { name, hosts }, onClose }: { app: App; onClose: () =>
     navigate(href(['apps']));
   }
   return (
-    <ConfirmDialog title={`Delete ${name}?`} submitLabel="Delete app" onSubmit={remove} onClose={onClose}>
+    <ConfirmDialog
+      check={deletes('action', name)}
+      title={`Delete ${name}?`}
+      submitLabel="Delete app"
+      onSubmit={remove}
+      onClose={onClose}
+    >
       <p>Its code, settings and versions cannot be restored. Its logs and records stay until they expire.</p>
       {hosts.length > 0 && (
         <Switch

@@ -1,8 +1,8 @@
 /** The host names of an app. */
 import { useState } from 'react';
 
+import { noCheck, type Check } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
-import { useApi } from '../../api/queries';
 import {
   Button,
   Card,
@@ -75,6 +75,7 @@ export function HostTable({ label, hosts }: { label: string; hosts: Host[] }) {
       <Table label={label} columns={columns} rows={hosts} rowKey={({ host }) => host} />
       {chosen && (
         <ConfirmDialog
+          check={noCheck('No work waits on a host, and the text names the URL that ends.')}
           title={`Remove ${chosen.host}?`}
           submitLabel="Remove host"
           onSubmit={() => remove(chosen)}
@@ -96,18 +97,39 @@ interface AddHostProps {
   onClose: () => void;
 }
 
+/** Finds the other app that `host` serves. A label can also be written in full. */
+function takesOver(host: string, app: string): Check {
+  async function find(signal: AbortSignal) {
+    const bound = await request<BoundHost[]>('GET', apiPath('hosts'), { signal });
+    return bound
+      .filter((other) => other.action !== app && [other.host, new URL(other.url).hostname].includes(host))
+      .map(({ action }) => ({
+        kind: 'host',
+        name: host,
+        reason: 'other-app',
+        loss: true,
+        text: `it serves ${action}, which would lose it`,
+      }));
+  }
+  return { effect: 'replace', subject: ['host', host], find };
+}
+
 function AddHost({ name, onAdded, onClose }: AddHostProps) {
   const [text, setText] = useState('');
   const host = text.trim().toLowerCase();
-  const bound = useApi<BoundHost[]>(apiPath('hosts')).data?.find((other) => other.host === host);
-  const isMove = bound !== undefined && bound.action !== name;
   async function save() {
     const added = await request<{ warnings?: string[] }>('PUT', apiPath('hosts', host), { body: { action: name } });
     onAdded(added.warnings ?? []);
     toast(`Added ${host}`);
   }
   return (
-    <FormDialog title="Add a host" submitLabel={isMove ? 'Move host' : 'Add'} onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={takesOver(host, name)}
+      title="Add a host"
+      submitLabel="Add"
+      onSubmit={save}
+      onClose={onClose}
+    >
       <TextField
         label="Host"
         description="A label under the cluster's domain for apps, such as shop, or a domain granted to this namespace."
@@ -116,7 +138,6 @@ function AddHost({ name, onAdded, onClose }: AddHostProps) {
         onChange={setText}
         validate={() => (/^[^\s/:]+$/.test(host) ? undefined : 'Enter a name without http://, a port or a path.')}
       />
-      {isMove && <Notice tone="warning">This host serves {bound.action}, which would lose it.</Notice>}
     </FormDialog>
   );
 }

@@ -1,6 +1,7 @@
 /** An app's health, its last error, and the progress of its rollout. */
 import { useState } from 'react';
 
+import { deletes, noCheck } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { isActive } from '../../api/rollouts';
 import { Badge, Button, Card, ConfirmDialog, Notice, Stat, Stats, Time, type Tone } from '../../components';
@@ -68,6 +69,7 @@ export function RolloutNotice({ app: { name, rollout, serving } }: { app: App })
       </Notice>
       {isCancelling && (
         <ConfirmDialog
+          check={serving ? noCheck('The serving version stays.') : deletes('action', name)}
           title={`Cancel the rollout of ${rollout.version}?`}
           submitLabel="Cancel rollout"
           onSubmit={() => request('DELETE', apiPath('rollouts', name))}

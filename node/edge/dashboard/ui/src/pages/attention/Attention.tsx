@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { useRefusal, useRole } from '../../api/role';
@@ -142,7 +143,13 @@ function Related({ problem: { name, summary, href, callsHref }, mainName }: { pr
 function Dismiss({ name, onClose }: { name: string; onClose: () => void }) {
   const dismiss = () => request('DELETE', apiPath('incidents'), { query: { name } });
   return (
-    <FormDialog title={`Dismiss the failures of ${name}?`} submitLabel="Dismiss" onSubmit={dismiss} onClose={onClose}>
+    <FormDialog
+      check={noCheck('It only hides a report until the next failure.')}
+      title={`Dismiss the failures of ${name}?`}
+      submitLabel="Dismiss"
+      onSubmit={dismiss}
+      onClose={onClose}
+    >
       <p>
         This closes its open incidents for everyone, and further failures open a new one. Failed calls of the last hour
         stay listed as a warning.

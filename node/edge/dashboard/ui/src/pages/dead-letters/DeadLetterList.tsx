@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { matcher } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
@@ -101,6 +102,7 @@ export function DeadLetterList() {
       </Loaded>
       {isPurging && (
         <ConfirmDialog
+          check={noCheck('The user chooses the very payloads that are deleted.')}
           title="Purge all dead letters?"
           submitLabel="Purge all"
           onSubmit={purge}

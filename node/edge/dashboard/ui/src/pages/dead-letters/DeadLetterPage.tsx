@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi, useWrite } from '../../api/queries';
 import {
@@ -70,6 +71,7 @@ export function DeadLetterPage({ id }: { id: string }) {
       </Loaded>
       {isPurging && (
         <ConfirmDialog
+          check={noCheck('The user chooses the very payload that is deleted.')}
           title="Purge this dead letter?"
           submitLabel="Purge"
           onSubmit={purge}

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { CREATES } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { ROLES, type Role } from '../../api/role';
 import { FormDialog, Select, TextField } from '../../components';
@@ -34,7 +35,7 @@ export function NewKey({ onCreated, onClose }: { onCreated: (key: CreatedKey) =>
     onCreated(await request('POST', apiPath('keys'), { body }));
   }
   return (
-    <FormDialog title="New key" submitLabel="Create key" onSubmit={create} onClose={onClose}>
+    <FormDialog check={CREATES} title="New key" submitLabel="Create key" onSubmit={create} onClose={onClose}>
       <TextField
         label="Name"
         description="The person or program that will use it. The audit trail shows this name."

@@ -1,6 +1,7 @@
 /** The named keys of a namespace. Those of gateway APIs are in `apis/`. */
 import { useState } from 'react';
 
+import { REVOKES } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { ROLES, useKeyId, type Role } from '../../api/role';
@@ -120,6 +121,7 @@ export function KeysSection() {
       {isCreating && <NewKey onCreated={(key) => setCreated([key, ...created])} onClose={() => setCreating(false)} />}
       {revoking && (
         <ConfirmDialog
+          check={REVOKES}
           title={`Revoke key ${revoking.name}?`}
           submitLabel="Revoke key"
           onSubmit={() => revoke(revoking)}

@@ -1,6 +1,7 @@
 /** Cancels, reruns or deletes a map. */
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { Button, ConfirmDialog, FormDialog, toast } from '../../components';
 import { plural } from '../../format';
@@ -39,12 +40,19 @@ export function MapButtons({ map }: { map: MapStatus }) {
         </Button>
       )}
       {dialog === 'cancel' && (
-        <ConfirmDialog title="Stop this map?" submitLabel="Stop map" onSubmit={cancel} onClose={close}>
+        <ConfirmDialog
+          check={noCheck('A rerun continues the map.')}
+          title="Stop this map?"
+          submitLabel="Stop map"
+          onSubmit={cancel}
+          onClose={close}
+        >
           <p>The map keeps its results and skips the remaining inputs. A rerun continues with those.</p>
         </ConfirmDialog>
       )}
       {dialog === 'rerun' && (
         <FormDialog
+          check={noCheck('It keeps the results that have succeeded.')}
           title={`Rerun ${unsuccessful > 0 ? plural(unsuccessful, 'input') : 'the reducer'}?`}
           submitLabel="Rerun"
           onSubmit={rerun}
@@ -58,7 +66,13 @@ export function MapButtons({ map }: { map: MapStatus }) {
         </FormDialog>
       )}
       {dialog === 'delete' && (
-        <ConfirmDialog title="Delete this map?" submitLabel="Delete" onSubmit={remove} onClose={close}>
+        <ConfirmDialog
+          check={noCheck('The user chooses the very inputs and results that are deleted.')}
+          title="Delete this map?"
+          submitLabel="Delete"
+          onSubmit={remove}
+          onClose={close}
+        >
           <p>Its inputs and results are deleted.</p>
         </ConfirmDialog>
       )}

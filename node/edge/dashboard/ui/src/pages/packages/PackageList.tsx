@@ -1,5 +1,6 @@
 import { useMemo, useState } from 'react';
 
+import { CREATES } from '../../api/dependents';
 import { matcher, nameProblem, textAnnotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { useList } from '../../api/queries';
@@ -103,7 +104,7 @@ function NewPackage({ onClose }: { onClose: () => void }) {
     navigate(links.package(name));
   }
   return (
-    <FormDialog title="New package" submitLabel="Create package" onSubmit={create} onClose={onClose}>
+    <FormDialog check={CREATES} title="New package" submitLabel="Create package" onSubmit={create} onClose={onClose}>
       <TextField label="Name" value={name} onChange={setName} validate={nameProblem} autoFocus />
       <Switch label="Shared: every namespace can read and invoke it" value={publish} onChange={setPublish} />
     </FormDialog>

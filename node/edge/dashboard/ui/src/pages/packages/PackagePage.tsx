@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { deletes } from '../../api/dependents';
 import { textAnnotation } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
@@ -84,7 +85,7 @@ export function PackagePage({ name }: { name: string }) {
               />
             </Card>
             <div className="columns">
-              <Parameters kind="package" path={apiPath('packages', name)} />
+              <Parameters kind="package" name={name} path={apiPath('packages', name)} />
               <KeyValues title="Annotations" entries={annotations} />
             </div>
           </>
@@ -92,6 +93,7 @@ export function PackagePage({ name }: { name: string }) {
       </Loaded>
       {isDeleting && (
         <ConfirmDialog
+          check={deletes('package', name)}
           title={`Delete ${name}?`}
           submitLabel="Delete package"
           onSubmit={remove}

@@ -10,6 +10,7 @@ import type { Entity } from '../../api/types';
 
 export interface Target {
   kind: 'action' | 'package' | 'trigger';
+  name: string;
   path: string;
   /** The action's name, if it is an app. */
   app?: string;

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { replaces } from '../../api/dependents';
 import { jsonProblem } from '../../api/json';
 import { refresh } from '../../api/queries';
 import { ConfirmDialog, FormDialog, Segmented, Switch, TextField, toast } from '../../components';
@@ -67,6 +68,7 @@ export function EditParameter({ target, row, taken, onClose }: Props & { row?: R
 
   return (
     <FormDialog
+      check={replaces(target.kind, target.name)}
       title={row ? `${row.isInherited ? 'Override' : 'Edit'} ${key}` : 'New parameter'}
       submitLabel={hasConflict ? 'Overwrite with mine' : 'Save'}
       onSubmit={save}
@@ -101,6 +103,7 @@ export function DeleteParameter({ target, row, onClose }: Props & { row: Row }) 
   const { change, hasConflict } = useChange(target, row.key, row);
   return (
     <ConfirmDialog
+      check={replaces(target.kind, target.name)}
       title={`Delete ${row.key}?`}
       submitLabel={hasConflict ? 'Delete anyway' : 'Delete parameter'}
       onSubmit={() => change().then(() => toast(`Deleted ${row.key}`))}

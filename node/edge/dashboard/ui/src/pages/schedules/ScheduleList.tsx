@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { useWrite } from '../../api/queries';
 import { Badge, Button, FormDialog, Item, Items, TextField, Time, toast } from '../../components';
 import { formatDateTime } from '../../format';
@@ -89,7 +90,13 @@ function EditTimes({ schedule, onClose }: { schedule: Schedule; onClose: () => v
   const [timezone, setTimezone] = useState(schedule.timezone ?? '');
   const save = () => setTimes(schedule, { cron: cron.trim(), timezone: timezone.trim() || 'UTC' });
   return (
-    <FormDialog title={`Edit ${schedule.name}`} submitLabel="Save" onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={noCheck('The schedule keeps its runs and its other settings.')}
+      title={`Edit ${schedule.name}`}
+      submitLabel="Save"
+      onSubmit={save}
+      onClose={onClose}
+    >
       <TextField
         label="Cron pattern"
         description="Minute, hour, day, month, weekday; or @daily. Write months as jan to dec."

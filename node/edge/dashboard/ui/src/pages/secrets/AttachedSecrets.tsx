@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { replaces } from '../../api/dependents';
 import { ifUnchanged } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
 import { hasRollouts, rollOut } from '../../api/rollouts';
@@ -60,7 +61,13 @@ function ChooseSecrets({ name, action, onClose }: Props & { onClose: () => void 
     toast('Secrets saved');
   }
   return (
-    <FormDialog title={`Secrets of ${name}`} submitLabel="Save" onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={replaces('action', name)}
+      title={`Secrets of ${name}`}
+      submitLabel="Save"
+      onSubmit={save}
+      onClose={onClose}
+    >
       <p className="muted">
         Each becomes an environment variable. Create them under <a href={href(['secrets'])}>Secrets</a>.{' '}
         {isApp(action) && <RolloutHint app={name} />}

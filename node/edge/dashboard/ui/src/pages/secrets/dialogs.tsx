@@ -1,7 +1,8 @@
 import { useState } from 'react';
 
+import { CREATES, deletes, replaces } from '../../api/dependents';
 import { apiPath, hasStatus, request } from '../../api/http';
-import { ConfirmDialog, FormDialog, Switch, TextField, toast } from '../../components';
+import { ConfirmDialog, FormDialog, Switch, TextField, toast, type Clearance } from '../../components';
 import type { Secret } from './api';
 
 /** Checked here too, so that a value that was pasted as the name never becomes part of a URL. */
@@ -29,6 +30,7 @@ export function SetSecret({ existing, onClose }: { existing?: string; onClose: (
   const spaces = value === value.trim() ? '' : ' It begins or ends with a space or line break, which is kept.';
   return (
     <FormDialog
+      check={existing ? replaces('secret', existing) : CREATES}
       title={existing ? `Replace ${existing}` : 'New secret'}
       submitLabel="Save secret"
       onSubmit={save}
@@ -64,15 +66,22 @@ export function SetSecret({ existing, onClose }: { existing?: string; onClose: (
 export function DeleteSecret({ name, onClose }: { name: string; onClose: () => void }) {
   const [isInUse, setInUse] = useState(false);
   const [force, setForce] = useState(false);
-  async function remove() {
-    await request('DELETE', apiPath('secrets', name), { query: { force } }).catch((error: unknown) => {
+  async function remove({ acceptsLoss }: Clearance) {
+    const query = { force: force || acceptsLoss };
+    await request('DELETE', apiPath('secrets', name), { query }).catch((error: unknown) => {
       if (hasStatus(error, 409)) setInUse(true);
       throw error;
     });
     toast(`Deleted ${name}`);
   }
   return (
-    <ConfirmDialog title={`Delete ${name}?`} submitLabel="Delete secret" onSubmit={remove} onClose={onClose}>
+    <ConfirmDialog
+      check={deletes('secret', name)}
+      title={`Delete ${name}?`}
+      submitLabel="Delete secret"
+      onSubmit={remove}
+      onClose={onClose}
+    >
       <p>Its value cannot be restored.</p>
       {isInUse && <Switch label="Force, even though it is in use" value={force} onChange={setForce} />}
     </ConfirmDialog>

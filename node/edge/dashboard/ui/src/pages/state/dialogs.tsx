@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { FileTrigger } from 'react-aria-components/FileTrigger';
 
+import { noCheck } from '../../api/dependents';
 import { hasStatus, request } from '../../api/http';
 import { refresh } from '../../api/queries';
 import { Button, ConfirmDialog, FormDialog, Select, TextField, toast } from '../../components';
@@ -56,7 +57,13 @@ export function SetKey({ existing, onClose }: SetKeyProps) {
   }
 
   return (
-    <FormDialog title={existing ? 'Edit key' : 'New key'} submitLabel="Save key" onSubmit={save} onClose={onClose}>
+    <FormDialog
+      check={noCheck('Only code knows which keys it reads, and a changed value is refused.')}
+      title={existing ? 'Edit key' : 'New key'}
+      submitLabel="Save key"
+      onSubmit={save}
+      onClose={onClose}
+    >
       {!existing && (
         <TextField
           label="Key"
@@ -120,7 +127,13 @@ export function DeleteKey({ name, onClose }: { name: string; onClose: () => void
     navigate(links.state());
   }
   return (
-    <ConfirmDialog title="Delete this key?" submitLabel="Delete key" onSubmit={remove} onClose={onClose}>
+    <ConfirmDialog
+      check={noCheck('Only code knows which keys it reads.')}
+      title="Delete this key?"
+      submitLabel="Delete key"
+      onSubmit={remove}
+      onClose={onClose}
+    >
       <p>Its value cannot be restored.</p>
     </ConfirmDialog>
   );

@@ -1,6 +1,7 @@
 /** The period that a page covers, which is kept in its URL. */
 import { useState } from 'react';
 
+import { noCheck } from '../../api/dependents';
 import { FormDialog, Segmented, Select, TextField } from '../../components';
 import { formatPeriod } from '../../format';
 import { setQueryParams, useQueryParam, useRoute } from '../../router';
@@ -92,7 +93,13 @@ function PeriodDialog({ bounds, onClose }: { bounds?: Bounds; onClose: () => voi
   const [since, end] = [Date.parse(from), Date.parse(until)];
   const apply = () => Promise.resolve(setQueryParams({ range: '', since, upto: end - 1 }));
   return (
-    <FormDialog title="Choose a period" submitLabel="Apply" onSubmit={apply} onClose={onClose}>
+    <FormDialog
+      check={noCheck('It changes only what the page shows.')}
+      title="Choose a period"
+      submitLabel="Apply"
+      onSubmit={apply}
+      onClose={onClose}
+    >
       <TextField
         label="From"
         type="datetime-local"

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { deletes } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { ConfirmDialog, toast } from '../../components';
 import { href, navigate } from '../../router';
@@ -29,6 +30,7 @@ export function DeleteTriggerDialog({ name, feedAction, onClose }: Props) {
 
   return (
     <ConfirmDialog
+      check={deletes('trigger', name)}
       title={`Delete trigger ${name}?`}
       submitLabel={hasFeedFailed ? 'Delete anyway' : 'Delete trigger'}
       onSubmit={remove}

@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { CREATES } from '../../api/dependents';
 import { nameProblem } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
 import { FormDialog, Select, TextField, toast } from '../../components';
@@ -34,6 +35,7 @@ export function NewRuleDialog({ trigger: given, onClose }: { trigger?: string; o
 
   return (
     <FormDialog
+      check={CREATES}
       title={given ? `New rule for ${given}` : 'New rule'}
       submitLabel="Create rule"
       onSubmit={create}

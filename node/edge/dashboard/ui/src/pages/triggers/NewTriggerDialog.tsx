@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { CREATES } from '../../api/dependents';
 import { nameProblem } from '../../api/entities';
 import { apiPath, hasStatus, request } from '../../api/http';
 import { parseJson } from '../../api/json';
@@ -50,7 +51,7 @@ export function NewTriggerDialog({ onClose }: { onClose: () => void }) {
   }
 
   return (
-    <FormDialog title="New trigger" submitLabel="Create trigger" onSubmit={create} onClose={onClose}>
+    <FormDialog check={CREATES} title="New trigger" submitLabel="Create trigger" onSubmit={create} onClose={onClose}>
       <TextField label="Name" value={name} onChange={setName} validate={nameProblem} autoFocus />
       <Select label="Feed" options={OPTIONS} value={choice} onChange={choose} />
       {choice === OTHER_FEED && (

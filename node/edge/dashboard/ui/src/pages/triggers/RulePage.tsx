@@ -1,5 +1,6 @@
 import { useState } from 'react';
 
+import { deletes } from '../../api/dependents';
 import { apiPath, hasStatus, request } from '../../api/http';
 import { useApi } from '../../api/queries';
 import {
@@ -60,6 +61,7 @@ export function RulePage({ name }: { name: string }) {
       </Loaded>
       {isDeleting && (
         <ConfirmDialog
+          check={deletes('rule', name)}
           title={`Delete rule ${name}?`}
           submitLabel="Delete rule"
           onSubmit={remove}

@@ -100,7 +100,7 @@ export function TriggerPage({ name }: { name: string }) {
               <FireCard trigger={name} />
               <RecentFires trigger={name} />
             </div>
-            <Parameters kind="trigger" path={apiPath('triggers', name)} />
+            <Parameters kind="trigger" name={name} path={apiPath('triggers', name)} />
           </>
         )}
       </Loaded>
