@@ -94,7 +94,7 @@ fn objects_are_written_and_fire_across_a_deployment_and_a_crash() {
         |payloads: &[Value]| keys(payloads, "deleted") == [KEYS[0]] && keys(payloads, "changed") == ["in/old"];
     feed.wait_for("the deletion and the change", has_both);
 
-    user.ok(&["export", "exported"]);
+    user.ok(&["export", "exported", "--omit", "positions"]);
     let deployed = user.command(&["deploy"]).current_dir(user.home().join("exported")).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
     let expected = with(inputs, json!({"events": ["created", "changed", "deleted"]}));

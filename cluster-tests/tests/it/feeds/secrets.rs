@@ -155,7 +155,7 @@ mod slow {
         assert_eq!((numbers, &feed.read()["status"]["gaps"]), (Vec::from_iter(0..10), &json!(0)));
 
         user.ok(&["trigger", "update", "t", "-p", "pollInterval", "60"]);
-        user.ok(&["export", "exported"]);
+        user.ok(&["export", "exported", "--omit", "positions"]);
         let manifest = std::fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap();
         assert!(manifest.contains("LOGIN") && !manifest.contains(ROTATED), "{manifest}");
         let deployed = user.command(&["deploy"]).current_dir(user.home().join("exported")).output().unwrap();

@@ -72,7 +72,7 @@ fn keys_and_shares_outlast_the_last_operation() {
 
     println!("an export of the empty API can be deployed");
     delete(&owner, "&relpath=/items");
-    output_of(&user, "export exported");
+    output_of(&user, "export exported --omit api-keys");
     assert_eq!(delete(&owner, ""), json!({}));
     assert_eq!(partner.get("/sharedapis").expect(200), json!([]));
     output_of(&user, "deploy exported");

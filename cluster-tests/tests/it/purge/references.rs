@@ -152,7 +152,7 @@ fn only_the_commands_that_a_deployment_names_accept_the_next_user() {
     for original in ["flow", "composed"] {
         assert!(client.fails(1, &["action", "create", "copy", original, "--copy"]).contains("was purged"));
     }
-    let export = client.run(&["export", "exported"]);
+    let export = client.run(&["export", "exported", "--omit", "entities"]);
     assert_eq!((export.code, export.stderr.matches("was left out").count()), (0, 5), "{export:#?}");
     client.ok(&["deploy", "exported"]);
     assert_broken_calls(&api);

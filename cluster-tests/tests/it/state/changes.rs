@@ -48,7 +48,7 @@ fn watched_writes_fire_until_the_log_is_full() {
     assert!(feed.fails("CREATE", &json!({})).contains("prefix parameter is missing"));
     crate::feeds::deploy::declare(&user, FEED, &inputs);
     user.ok(&["deploy"]);
-    user.ok(&["export", "exported"]);
+    user.ok(&["export", "exported", "--omit", "state"]);
     assert!(std::fs::read_to_string(user.home().join("exported/manifest.yaml")).unwrap().contains("prefix: order."));
 
     let etag = api.put(&at("order.1?ttl=1"), &json!(7)).expect(200)["etag"].take();

@@ -1,14 +1,18 @@
-//! `whisp export`: writes a namespace as a project, and reports whatever the project lacks.
+//! `whisp export`: writes a namespace as a project, and fails if the project would lack something.
 //!
 //! | Module | Job |
 //! | --- | --- |
 //! | `actions`, `apps`, `triggers` | Turn entities into sections of the manifest |
 //! | `values` | Writes inputs and annotations so that they read back unchanged |
+//! | `leftovers` | Finds what the namespace holds besides entities |
+//! | `omissions` | Refuses what the user has not accepted to lose |
 //! | `folder` | Names and creates the files |
 
 mod actions;
 mod apps;
 mod folder;
+mod leftovers;
+mod omissions;
 mod schedules;
 mod triggers;
 mod values;
@@ -20,12 +24,12 @@ use std::{
 
 use protocol::EntityName;
 use serde_json::{Value, json};
-use whisp_client::{Connection, Name, output};
+use whisp_client::{Connection, Name, Route, output, platform};
 
-use self::folder::Folder;
+use self::{folder::Folder, leftovers::Named, omissions::Omission};
 use crate::{
     EntityKind, Error,
-    host::{self, Host, Lookup, Stored},
+    host::{self, Host, Lookup, Parameter, Stored},
     manifest::escape,
     marker::SWAGGER_MARKER,
     problem::one_line,
@@ -49,11 +53,14 @@ pub struct ExportArguments {
     /// Directory to write the project to; it must be new or empty
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    /// Export although the project cannot hold these things, separated by commas
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    omit: Vec<Omission>,
     #[command(flatten)]
     connection: Connection,
 }
 
-pub(crate) fn run(ExportArguments { directory, connection }: ExportArguments) -> Result<(), Error> {
+pub(crate) fn run(ExportArguments { directory, omit, connection }: ExportArguments) -> Result<(), Error> {
     let host = Host::open(&connection)?;
     let mut exporter = Exporter {
         host: &host,
@@ -63,9 +70,12 @@ pub(crate) fn run(ExportArguments { directory, connection }: ExportArguments) ->
         counts: BTreeMap::new(),
         omitted: BTreeSet::new(),
         variables: BTreeSet::new(),
+        named: Named::default(),
+        projects: BTreeSet::new(),
+        omissions: Vec::new(),
         warnings: Vec::new(),
     };
-    if let Err(error) = exporter.export() {
+    if let Err(error) = exporter.export(&omit) {
         exporter.folder.discard();
         return Err(error);
     }
@@ -95,6 +105,11 @@ struct Exporter<'a> {
     omitted: BTreeSet<Id>,
     /// The variables that stand for values which the host did not reveal.
     variables: BTreeSet<String>,
+    named: Named,
+    /// The projects that have deployed the entities.
+    projects: BTreeSet<String>,
+    omissions: Vec<(Omission, String)>,
+    /// They include the omissions.
     warnings: Vec<String>,
 }
 
@@ -106,12 +121,22 @@ struct Package {
 }
 
 impl Exporter<'_> {
-    fn export(&mut self) -> Result<(), Error> {
+    fn export(&mut self, accepted: &[Omission]) -> Result<(), Error> {
         self.packages()?;
         self.actions()?;
         self.triggers()?;
         self.rules()?;
         let swagger_files = self.apis()?;
+        let mut project_name = self.host.namespace.clone();
+        if !platform::is_wsk() {
+            for (kind, text) in leftovers::find(self.host, &self.named)? {
+                self.lose(kind, text);
+            }
+            self.omissions.extend(leftovers::activity(self.host, &self.named)?);
+            omissions::check(&self.omissions, accepted)?;
+            // Under another name, deploying the export here would take the entities away from their project.
+            project_name = self.projects.pop_first().filter(|_| self.projects.is_empty()).unwrap_or(project_name);
+        }
 
         let (mut project, mut packages, mut manifest) = (Mapping::default(), Mapping::default(), Mapping::default());
         for (name, Package { mut settings, apps, mut sections }) in std::mem::take(&mut self.packages) {
@@ -121,7 +146,7 @@ impl Exporter<'_> {
             }
             packages.nest(&name, settings);
         }
-        project.set("name", escape(&self.host.namespace));
+        project.set("name", escape(&project_name));
         match swagger_files.as_slice() {
             [] => {}
             // wskdeploy takes only this form.
@@ -151,7 +176,10 @@ impl Exporter<'_> {
             let namespace = if provider.namespace == self.host.namespace { "_" } else { provider.namespace.as_str() };
             settings.set("location", escape(&format!("/{namespace}/{}", provider.entity)));
             self.note_foreign(&format!("binding {name}"), &provider);
-            let inherited = self.host.get_brief("packages", &provider)?.found().unwrap_or_default();
+            let mut inherited = self.host.get_brief("packages", &provider)?.found().unwrap_or_default();
+            if self.host.shows_own_parameters {
+                self.remove_own(&mut inherited.parameters, host::route("packages", &self.host.own(&name)))?;
+            }
             self.describe(&mut settings, &format!("binding {name}"), &stored, &inherited.parameters);
             if provider.namespace == self.host.namespace {
                 let own = stored.parameters.iter().filter(|parameter| !inherited.parameters.contains(parameter));
@@ -167,7 +195,7 @@ impl Exporter<'_> {
     fn apis(&mut self) -> Result<Vec<String>, Error> {
         let apis = match self.host.apis() {
             Err(error) if error.status().is_some_and(|status| status != 503) => {
-                self.warnings.push(format!("APIs were left out: {error}"));
+                self.lose(Omission::Apis, format!("APIs were left out: {error}"));
                 return Ok(Vec::new());
             }
             apis => apis?,
@@ -178,11 +206,13 @@ impl Exporter<'_> {
                 continue;
             }
             let Value::Object(mut members) = api.document else {
-                self.warnings.push("an API was left out: the host returned no document for it".to_owned());
+                self.lose(Omission::Apis, "an API was left out: the host returned no document for it".to_owned());
                 continue;
             };
             members.remove(SWAGGER_MARKER);
-            if members.contains_key("securityDefinitions") {
+            self.named.apis.insert(base_path.clone());
+            // Otherwise `leftovers` asks whether there are any.
+            if members.contains_key("securityDefinitions") && (platform::is_wsk() || !self.host.has_whisp_gateway()?) {
                 self.warnings.push(format!("API {base_path}: its policies are exported, but not its API keys"));
             }
             let mut document = Value::Object(members);
@@ -223,7 +253,7 @@ impl Exporter<'_> {
     fn check_not_hidden(&self, stored: &Stored) -> Result<(), Error> {
         if stored.parameters.iter().chain(&stored.annotations).any(|entry| entry.json() == host::HIDDEN) {
             // The text may be a real value. This route needs the same role as values do.
-            let probe = whisp_client::Route::new(["namespaces", "_", "dead-letters"]).query("count", true);
+            let probe = Route::new(["namespaces", "_", "dead-letters"]).query("count", true);
             if let Some(refusal) = self.host.client.get(&probe).err().filter(|error| error.status() == Some(403)) {
                 return Err(refusal.context("cannot export the values of parameters").into());
             }
@@ -233,7 +263,21 @@ impl Exporter<'_> {
 
     fn omit(&mut self, kind: EntityKind, name: &str, reason: &str) {
         self.omitted.insert((kind.collection(), name.to_owned()));
-        self.warnings.push(format!("{kind} {name} was left out: {reason}"));
+        self.lose(Omission::Entities, format!("{kind} {name} was left out: {reason}"));
+    }
+
+    fn lose(&mut self, kind: Omission, text: String) {
+        self.warnings.push(text.clone());
+        self.omissions.push((kind, text));
+    }
+
+    /// Removes from `inherited` what the action or binding at `route` sets itself, even to the same value.
+    fn remove_own(&self, inherited: &mut Vec<Parameter>, route: Route) -> Result<(), Error> {
+        if !inherited.is_empty() {
+            let own: Stored = self.host.client.get_as(&route.query("inherited", false))?;
+            inherited.retain(|it| own.parameters.iter().all(|own| own.key != it.key));
+        }
+        Ok(())
     }
 
     fn add(&mut self, kind: EntityKind, package: &str, name: &str, entity: Mapping) {

@@ -76,7 +76,8 @@ pub enum Command {
     Undeploy(deploy::command::UndeployArguments),
     /// Write a namespace of any OpenWhisk-compatible host as a project
     ///
-    /// Whatever the host does not reveal, such as the password of a feed, is reported as a warning.
+    /// It fails if the project would lack something, unless --omit accepts that. The manifest only names secrets and the
+    /// credentials of feeds.
     Export(export::ExportArguments),
 }
 

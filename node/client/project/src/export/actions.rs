@@ -13,7 +13,7 @@ use whisp_client::{
     source,
 };
 
-use super::{Exporter, values::set_build_inputs};
+use super::{Exporter, Omission, values::set_build_inputs};
 use crate::{
     EntityKind, Error,
     app::is_app,
@@ -45,6 +45,7 @@ impl Exporter<'_> {
                 packages.insert(package.to_owned(), stored.unwrap_or_default());
             }
             let inherited = self.inherited(&name, revision, &stored, &packages[package].parameters)?;
+            self.named.apps.extend(is_app(&stored).then(|| name.clone()));
             match is_app(&stored) {
                 true => self.app(&name, stored, &inherited)?,
                 false => self.action(&name, stored, &inherited)?,
@@ -53,8 +54,8 @@ impl Exporter<'_> {
         self.sequences(sequences)
     }
 
-    /// The parameters of its package that the action does not set itself. Hosts merge the two, so an equal value of its
-    /// own shows only through a binding that overrides the package's.
+    /// The parameters of its package that the action does not set itself. OpenWhisk merges the two, so there an equal value
+    /// of its own shows only through a binding that overrides the package's.
     fn inherited(
         &mut self,
         name: &str,
@@ -63,19 +64,24 @@ impl Exporter<'_> {
         of_package: &[Parameter],
     ) -> Result<Vec<Parameter>, Error> {
         let ((package, action), mut inherited) = (split_package(name), of_package.to_vec());
+        let host = self.host;
+        let route_to = |name: &str| {
+            let route = host::route("actions", &host.own(name)).query("code", false);
+            revision.into_iter().fold(route, |route, revision| route.query("version", format!("r{revision}")))
+        };
+        if host.shows_own_parameters {
+            self.remove_own(&mut inherited, route_to(name))?;
+            return Ok(inherited);
+        }
         let mut undecided: Vec<&Parameter> = of_package.iter().filter(|it| stored.parameters.contains(it)).collect();
-        for (binding, keys) in self.bindings.get(package).into_iter().flatten() {
+        for (binding, keys) in self.bindings.get(package).cloned().unwrap_or_default() {
             let overridden: Vec<&Parameter> = undecided.extract_if(.., |it| keys.contains(&it.key)).collect();
             if overridden.is_empty() {
                 continue;
             }
-            let mut route = host::route("actions", &self.host.own(&format!("{binding}/{action}"))).query("code", false);
-            if let Some(revision) = revision {
-                route = route.query("version", format!("r{revision}"));
-            }
-            match self.host.get(&route)?.found() {
+            match host.get(&route_to(&format!("{binding}/{action}")))?.found() {
                 Some(bound) => inherited.retain(|it| !(overridden.contains(&it) && bound.parameters.contains(it))),
-                None => self.warnings.push(format!(
+                None => self.lose(Omission::Values, format!(
                     "action {name} cannot be read through the binding {binding}, whose inputs may now override its own"
                 )),
             }
@@ -92,10 +98,13 @@ impl Exporter<'_> {
             Some(stored) => ((stored, Some(stable.revision)), "the stable version was written, without the candidate"),
             None => ((current, None), "the candidate was written, because the stable version cannot be read"),
         };
-        self.warnings.push(format!(
-            "action {name} has a canary (candidate {} at {}%, stable version {}): {outcome}",
-            candidate.version, candidate.weight, stable.version
-        ));
+        self.lose(
+            Omission::Canaries,
+            format!(
+                "action {name} has a canary (candidate {} at {}%, stable version {}): {outcome}",
+                candidate.version, candidate.weight, stable.version
+            ),
+        );
         Ok(written)
     }
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 use whisp_client::Name;
 
 use super::{
-    Exporter,
+    Exporter, Omission,
     values::{escaped, set_input},
 };
 use crate::{
@@ -35,8 +35,10 @@ impl Exporter<'_> {
                 Some(feed) => self.feed(&mut trigger, &name, &feed)?,
                 None => {
                     if stored.annotation_map().contains_key(FEED) {
-                        self.warnings
-                            .push(format!("{owner} has no feed in the export: its annotation names no action"));
+                        self.lose(
+                            Omission::Feeds,
+                            format!("{owner} has no feed in the export: its annotation names no action"),
+                        );
                     }
                     false
                 }
@@ -75,7 +77,7 @@ impl Exporter<'_> {
                 ..Stored::default()
             },
             _ => {
-                self.warnings.push(format!("{owner} has no feed in the export: the action {feed} is missing"));
+                self.lose(Omission::Feeds, format!("{owner} has no feed in the export: the action {feed} is missing"));
                 return Ok(false);
             }
         };
@@ -87,7 +89,10 @@ impl Exporter<'_> {
             Err(error) => Err(error.to_string()),
         };
         if running.as_ref().is_ok_and(|running| running.has_ended) {
-            self.warnings.push(format!("{owner} has no feed in the export: its feed {feed} has ended or is disabled"));
+            self.lose(
+                Omission::Feeds,
+                format!("{owner} has no feed in the export: its feed {feed} has ended or is disabled"),
+            );
             return Ok(false);
         }
         trigger.set("feed", self.reference(&owner, DEFAULT_PACKAGE, feed));
@@ -95,7 +100,10 @@ impl Exporter<'_> {
         match running {
             Ok(running) => trigger.section("inputs", self.feed_inputs(&owner, running)),
             Err(cause) => {
-                self.warnings.push(format!("{owner}: add the inputs of its feed {feed} before you deploy: {cause}"));
+                self.lose(
+                    Omission::Feeds,
+                    format!("{owner}: add the inputs of its feed {feed} before you deploy: {cause}"),
+                );
             }
         }
         Ok(true)
@@ -112,19 +120,20 @@ impl Exporter<'_> {
                 .push(format!("{owner}: startDate is not in the future and was left out, so the schedule starts anew"));
         }
         if running.inputs.contains_key("maxTriggers") {
-            self.warnings.push(format!("{owner}: the count towards maxTriggers starts at 0 again"));
+            self.lose(Omission::Positions, format!("{owner}: the count towards maxTriggers starts at 0 again"));
         }
         self.warnings.extend(running.is_paused.then(|| super::schedules::pause_warning(owner)));
         if running.is_stream {
             let certificates = "add any certificates that its inputs lack";
-            self.warnings.push(format!("{owner}: the feed's position is not exported; {certificates}"));
+            self.lose(Omission::Positions, format!("{owner}: the feed's position is not exported; {certificates}"));
         }
         let mut inputs = Mapping::default();
         for (key, value) in running.inputs {
+            self.note_secret(&value);
             set_input(&mut inputs, &key, escaped(value), false);
         }
         for key in &running.secrets {
-            inputs.set(key, self.variable(owner, key, "is not revealed by the feed"));
+            inputs.set(key, self.credential(owner, key));
         }
         inputs
     }
@@ -154,7 +163,7 @@ impl Exporter<'_> {
                 let ordered = stored.annotations.remove(index);
                 match RuleOrdering::parse(&ordered.value) {
                     Ok(_) => rule.set("ordered", escaped(ordered.json())),
-                    Err(error) => self.warnings.push(format!("{owner}: `ordered` was left out. {error}")),
+                    Err(error) => self.lose(Omission::Values, format!("{owner}: `ordered` was left out. {error}")),
                 }
             }
             rule.section("annotations", self.annotations(&owner, &stored));

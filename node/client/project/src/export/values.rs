@@ -4,11 +4,12 @@ use protocol::annotations::{BINDING, EXEC, REQUIRE_WHISK_AUTH, SOURCE_FILE};
 use serde_json::{Value, json};
 use whisp_client::build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION};
 
-use super::Exporter;
+use super::{Exporter, Omission};
 use crate::{
+    app::environment::secrets_in,
     host::{Parameter, Stored},
     manifest::{escape, is_ambiguous, is_secret},
-    marker::{MARKER, WSKDEPLOY_MARKER},
+    marker::{self, MARKER, WSKDEPLOY_MARKER},
     yaml::write::Mapping,
 };
 
@@ -53,11 +54,14 @@ impl Exporter<'_> {
             ]
             .contains(&key),
         };
+        self.note_names(stored);
         let mut annotations = Mapping::default();
         for annotation in stored.annotations.iter().filter(|annotation| !is_automatic(&annotation.key)) {
             // A manifest refuses such a secret, and leaving it out would open the action.
             if annotation.key == REQUIRE_WHISK_AUTH && !stored.exec.is_null() && !is_secret(&annotation.json()) {
-                let variable = self.new_variable(owner, "annotation", REQUIRE_WHISK_AUTH, "is empty or not a secret");
+                let (variable, text) =
+                    self.new_variable(owner, "annotation", REQUIRE_WHISK_AUTH, "is empty or not a secret");
+                self.warnings.push(text);
                 annotations.set(REQUIRE_WHISK_AUTH, variable);
             } else if let Some(value) = self.value(owner, annotation) {
                 annotations.set(&annotation.key, value);
@@ -66,19 +70,43 @@ impl Exporter<'_> {
         annotations
     }
 
-    /// A reference to a new variable, which stands for an input that the host does not reveal.
-    pub(super) fn variable(&mut self, owner: &str, key: &str, cause: &str) -> Value {
-        self.new_variable(owner, "input", key, cause)
+    /// Records the project of an exported entity, and the secrets that it names.
+    fn note_names(&mut self, stored: &Stored) {
+        let annotations = stored.annotation_map();
+        self.projects.extend(marker::owner(&annotations).map(str::to_owned));
+        self.named.secrets.extend(secrets_in(&annotations).map(str::to_owned));
+        self.named.secrets.extend(build::secrets_in(annotations.get(PLAN_ANNOTATION)).map(String::from));
+        stored.parameters.iter().for_each(|parameter| self.note_secret(&parameter.json()));
     }
 
-    fn new_variable(&mut self, owner: &str, noun: &str, key: &str, cause: &str) -> Value {
+    /// A feed's credential may be `{"secret": NAME}`, also in a binding.
+    pub(super) fn note_secret(&mut self, input: &Value) {
+        self.named.secrets.extend(input["secret"].as_str().map(str::to_owned));
+    }
+
+    /// A variable in place of a feed's credential. Like a secret, it is named, and a deployment fails without it.
+    pub(super) fn credential(&mut self, owner: &str, key: &str) -> Value {
+        let (variable, text) = self.new_variable(owner, "input", key, "is not revealed by the feed");
+        self.warnings.push(text);
+        variable
+    }
+
+    /// A variable in place of an encrypted input. Hosts encrypt all inputs alike, so its user may not expect to lose it.
+    pub(super) fn variable(&mut self, owner: &str, key: &str, cause: &str) -> Value {
+        let (variable, text) = self.new_variable(owner, "input", key, cause);
+        self.lose(Omission::Values, text);
+        variable
+    }
+
+    /// A reference to a new variable, and the warning about it.
+    fn new_variable(&mut self, owner: &str, noun: &str, key: &str, cause: &str) -> (Value, String) {
         let words = format!("{owner} {key}").to_ascii_uppercase();
         let mut name = words.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
         while !self.variables.insert(name.clone()) {
             name.push('_');
         }
-        self.warnings.push(format!("{owner}: the {noun} {key} {cause}; set the variable {name} before you deploy"));
-        format!("${{{name}}}").into()
+        let text = format!("{owner}: the {noun} {key} {cause}; set the variable {name} before you deploy");
+        (format!("${{{name}}}").into(), text)
     }
 
     fn value(&mut self, owner: &str, parameter: &Parameter) -> Option<Value> {
@@ -86,7 +114,10 @@ impl Exporter<'_> {
         let Some(value) =
             whisp_client::scalars::parse(parameter.value.as_str()).ok().filter(|value| depth(value) <= MAX_DEPTH)
         else {
-            self.warnings.push(format!("{owner}: {key} was left out, because a manifest cannot hold its value"));
+            self.lose(
+                Omission::Values,
+                format!("{owner}: {key} was left out, because a manifest cannot hold its value"),
+            );
             return None;
         };
         Some(escaped(value))
