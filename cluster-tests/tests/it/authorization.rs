@@ -175,6 +175,7 @@ fn api_table() -> Vec<Row> {
         ("PUT DELETE", "~/hosts/{host}", json!({ "action": "a" }), OWNER),
 
         ("POST", "~/app-trials", json!({ "secrets": { "A": "a" } }), OWNER),
+        ("PUT DELETE", "~/deployment-locks?name=p&holder=h", json!({}), OWNER),
         ("POST", "~/dependents", json!({ "changes": [] }), OWNER),
         ("GET", "~/incidents", none(), OWNER),
         ("DELETE", "~/incidents?name=absent", none(), owner(404)),

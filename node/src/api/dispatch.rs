@@ -17,7 +17,7 @@ use super::{
         activation_search, activation_stats, active,
         api_keys::KeyCall,
         api_reports, app_ingress, app_list, app_trials, audit, builds, checks, dead_letters, delayed_calls, dependents,
-        feeds, hosts, incidents, keys, logs, lookup,
+        deployment_locks, feeds, hosts, incidents, keys, logs, lookup,
         maps::{self, MapCall},
         ordering_keys, records, restarts, rollout, scales, schedules, secrets, tasks, uploads, usage, versions,
     },
@@ -117,6 +117,8 @@ async fn manage(
         R::PutSecret => secrets::put(call, namespace, name, body).await,
         R::DeleteSecret => secrets::delete(call, namespace, name).await,
 
+        R::TakeDeploymentLock => deployment_locks::put(call, namespace).await,
+        R::ReleaseDeploymentLock => deployment_locks::delete(call, namespace).await,
         R::FindDependents => Box::pin(dependents::post(call, namespace, body)).await,
         R::ListActive => active::list(call, namespace).await,
         R::CancelActivation => active::cancel(call, namespace, name).await,

@@ -14,6 +14,7 @@ pub(super) mod checks;
 pub(super) mod dead_letters;
 pub(super) mod delayed_calls;
 pub(super) mod dependents;
+pub(super) mod deployment_locks;
 pub(super) mod exposition;
 pub(super) mod feeds;
 pub(super) mod health;

@@ -38,13 +38,14 @@ pub(super) const COLLECTIONS: [(Collection, &str); 4] = [
 ];
 
 /// Tables whose keys begin with `{namespace}/`, and whose documents nothing else refers to.
-pub(super) const PLAIN_TABLES: [(Table, &str); 8] = [
+pub(super) const PLAIN_TABLES: [(Table, &str); 9] = [
     (Table::NOTIFICATION_TARGETS, "notification_targets"),
     (Table::ROLE_KEYS, "role_keys"),
     (Table::KEY_USES, "key_use_records"),
     (Table::SECRETS, "secrets"),
     (Table::APP_ROLLOUTS, "rollout_logs"),
     (Table::LAST_DEPLOYMENTS, "deployment_records"),
+    (Table::DEPLOYMENT_LOCKS, "deployment_locks"),
     (Table::UPLOADS, "unused_uploads"),
     (Table::AUDIT, "audit_records"),
 ];

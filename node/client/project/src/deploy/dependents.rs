@@ -54,7 +54,7 @@ pub(super) fn takeover(entity: EntityKind, name: &str, owner: &str) -> Dependent
 
 /// The loss of what somebody has done to an entity since its last deployment. `text` is a clause.
 pub(super) fn manual_change(entity: EntityKind, name: &str, text: String) -> Dependent {
-    Dependent::loss(kind(entity), name, Reason::Unknown, text)
+    Dependent::loss(kind(entity), name, Reason::ManualChange, text)
         .with_remedy("to keep that, make the same change in the project")
 }
 

@@ -138,6 +138,8 @@ pub enum Reason {
     FeedPosition,
     /// The thing belongs to another project.
     OtherProject,
+    /// Somebody has changed the thing since its project's last deployment. Only the client finds this.
+    ManualChange,
     /// Entities that name the thing.
     References,
     /// A part of the check has no answer.

@@ -92,6 +92,10 @@ routes! {
         POST EndCanary: Deployer, Audited, Local;
     }
     "/restarts/{action}" { POST RestartFunction: Deployer, Audited, Local; }
+    "/deployment-locks" {
+        PUT TakeDeploymentLock: Deployer, Unaudited, Local;
+        DELETE ReleaseDeploymentLock: Deployer, Unaudited, Local;
+    }
     "/uploads" {
         GET GetUnusedUploads: Viewer, Unaudited, Local;
         POST FindMissingChunks: Deployer, Audited, Local;
