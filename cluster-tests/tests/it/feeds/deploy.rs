@@ -71,12 +71,12 @@ mod slow {
         let planned = deploy(&user, ACTION, &inputs, &["--dry-run"])["warnings"].to_string();
         assert!(planned.contains("it restarts because its host changes"), "{planned}");
         assert_eq!(feed.read()["config"]["slot"], slot);
-        let warnings = deploy(&user, ACTION, &inputs, &[])["warnings"].to_string();
+        let warnings = deploy(&user, ACTION, &inputs, &["--force"])["warnings"].to_string();
         assert!(warnings.contains(&format!("its replication slot {slot}")), "{warnings}");
         feed.wait_for_status("the gap", |status| status["gaps"] == 1);
         let shown = user.run(&["trigger", "get", "t"]);
         assert!(shown.stderr.contains("the feed has missed events (gaps: 1)"), "{shown:#?}");
         let deleted = user.run(&["trigger", "delete", "t"]);
-        assert_eq!((deleted.code, deleted.stderr.as_str()), (0, ""));
+        assert_eq!((deleted.code, deleted.stderr.as_str()), (0, "warning: trigger t: it is used by the rule t-rule\n"));
     }
 }

@@ -175,7 +175,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn what_cannot_be_checked_or_breaks_nothing_still_deploys() {
+    fn what_breaks_nothing_still_deploys_but_a_busy_node_refuses() {
         let (node, user) = start(Options { memory: "256MB", ..Options::default() });
         let api = node.api();
         write_project(&user);
@@ -196,7 +196,10 @@ mod slow {
         api.fire("endless", &json!({}));
         until(TIMEOUT, "the node is full", || node.busy("endless") == 1);
         user.write("b.js", needing("DB", "one"));
-        expect(&user, "deploy", 0, "p/b is not checked. The node has no room");
+        let before = snapshot(&api);
+        expect(&user, "deploy", 1, "p/b cannot be checked now. The node has no room");
+        assert_eq!(snapshot(&api), before);
+        expect(&user, "deploy --no-check", 0, "");
         expect(&user, "action create late b.js --check", 1, "cannot be checked, so nothing was stored");
         assert_eq!(api.get("/actions/late").status, 404);
     }

@@ -1,5 +1,8 @@
 //! `whisp deploy` and `whisp undeploy`.
 
+mod locks;
+mod losses;
+
 use std::process::Stdio;
 
 use cluster_tests::{
@@ -112,7 +115,8 @@ fn a_project_is_stored_once_and_removed_again() {
     assert_eq!(user.json(&["deploy"])["unchanged"], 15, "JSON counts a feed with its trigger");
     let removal = user.ok(&["undeploy", "--dry-run"]);
     assert!(removal.contains("would delete feed yearly\nwould delete trigger yearly\n"), "{removal}");
-    assert!(second.stderr.lines().count() > 15 && second.stderr.lines().all(|line| line.starts_with("GET ")));
+    let is_read = |line: &str| line.starts_with("GET ") || line.contains("/deployment-locks:");
+    assert!(second.stderr.lines().count() > 15 && second.stderr.lines().all(is_read), "{second:#?}");
     assert_eq!(snapshot(&api), stored);
 
     // Neither the code nor the variable is needed to remove the project.
@@ -166,20 +170,17 @@ fn only_what_differs_is_written() {
     let annotations = object(&api.get("/actions/shop/order").expect(200)["annotations"]);
     assert_eq!((&annotations["owner"], annotations.get("note")), (&json!("ops"), None));
 
+    // What was deleted comes back, and its rule is not mistaken for a disabled one.
+    api.delete("/triggers/plain").expect(200);
+    redeploy(&user, &["create trigger plain", "update rule paused (trigger)"]);
+    user.ok(&["trigger", "delete", "yearly", "--force"]);
+    let feed = "create feed yearly (/whisk.system/alarms/alarm)";
+    redeploy(&user, &["create trigger yearly", "update rule live (trigger, enable)", feed]);
+
     let code = json!({ "exec": { "kind": "nodejs:default", "code": "// edited" } });
     api.put("/actions/top?overwrite=true", &code).expect(200);
-    api.post("/rules/live", &json!({ "status": "inactive" })).expect(200);
-    api.delete("/triggers/plain").expect(200);
-    redeploy(
-        &user,
-        &[
-            "update action top (code)",
-            "create trigger plain",
-            "update rule live (enable)",
-            "update rule paused (trigger)",
-        ],
-    );
-    assert_eq!(changes(&user, &["deploy", "--force"]).len(), 16);
+    let forced = changes(&user, &["deploy", "--force"]);
+    assert!(forced.len() == 16 && forced.contains(&"update action top (code)".to_owned()), "{forced:?}");
 }
 
 #[test]
@@ -329,7 +330,7 @@ fn pruning_and_undeploying_spare_what_is_not_the_projects() {
     api.put("/actions/shop/manual", &action).expect(200);
     user.write("other.yaml", "project:\n  name: other\n  packages:\n    default:\n      triggers: {plain: , own: }\n");
     let taken = "update trigger plain (input n, taken over from the project shop)";
-    assert_eq!(changes(&user, &["deploy", "-m", "other.yaml"]), [taken, "create trigger own"]);
+    assert_eq!(changes(&user, &["deploy", "-m", "other.yaml", "--force"]), [taken, "create trigger own"]);
 
     let smaller = "project:
   name: shop
@@ -369,7 +370,8 @@ fn inputs_are_compared_with_the_stored_values_whoever_deploys() {
         let colleague = ["deploy", "--auth", &api.create_key("colleague", "deployer")];
         assert_eq!(changes(&user, &colleague), [""; 0]);
         user.ok(&["package", "update", "tools", "-p", "separator", "+"]);
-        assert_eq!(changes(&user, &colleague), ["update binding tools (input separator)"]);
+        assert!(user.fails(1, &colleague).contains("would be undone (input separator)"));
+        user.ok(&["deploy", "--force"]);
         assert_eq!(changes(&user, &["deploy", "--param", "rate", "2"]), ["update package shop (input rate)"]);
 
         println!("neither a viewer nor another namespace gets a digest to test guesses with");
@@ -410,7 +412,10 @@ fn a_missing_or_changed_feed_is_repaired_and_an_ended_one_is_not() {
     tick.succeeds("DELETE", &json!({}));
     assert_eq!(changes(&user, &["deploy"]), ["create feed tick (/whisk.system/alarms/alarm)"]);
     tick.succeeds("UPDATE", &json!({ "cron": "0 0 1 feb *" }));
-    assert_eq!(changes(&user, &["deploy"]), ["update feed tick (inputs)"]);
+    assert_eq!(changes(&user, &["deploy", "--dry-run"]), ["update feed tick (inputs)"]);
+    assert!(user.fails(1, &["deploy"]).contains("a change of its feed's inputs"));
+    edit(&user, "      ended:", "      # ended:");
+    user.ok(&["deploy", "--force"]);
     assert_eq!(tick.read()["config"]["cron"], "0 0 1 jan *");
     assert_eq!(changes(&user, &["deploy"]), [""; 0]);
 }

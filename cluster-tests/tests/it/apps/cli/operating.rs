@@ -88,6 +88,8 @@ fn an_app_may_have_only_workers() {
     Background::start(&mut user.command(&["app", "logs", "shop", "-f"])).wait_for("working 2");
 
     println!("a site stops serving only on request");
+    // The export has made the app part of this project.
+    user.write("manifest.yaml", "project: {name: tester}");
     user.write("shop/site.txt", server("one"));
     user.ok(&deploy_with(&["--command", "node site.txt", "--host", "shop", "--always-on", "--min-warm", "1"]));
     assert_has(&refusal(&user, &deploy_with(&["--unset-flag", "command"])), &["--no-web"]);
@@ -214,10 +216,10 @@ mod slow {
         assert_eq!(user.json(&["deploy", "-p", "exported"])["changes"], json!([]));
 
         user.write("shop/Procfile", "");
-        assert_has(&notes(&user, &deploy_with(&["--no-close-streams"])), &["`mail` process is removed"]);
+        assert_has(&notes(&user, &deploy_with(&["--no-close-streams", "--force"])), &["`mail` process is removed"]);
         assert_eq!(processes(&user), json!({ "alwaysOn": true, "stopGraceMs": 1500, "taskTimeoutMs": 7_200_000 }));
         user.write("manifest.yaml", "apps: {shop: {source: shop}}");
-        user.ok(&["deploy"]);
+        user.ok(&["deploy", "--force"]);
         assert_eq!(processes(&user), Value::Null);
     }
 
