@@ -8,8 +8,9 @@ use std::{
 };
 
 use whisp_client::{
-    Client, Connection, Error,
+    Client, Connection, DEFAULT_NAMESPACE, Error,
     commands::table::{cell, print_table, time_cell},
+    dependents::{Findings, Safeguard},
     output::{self, bold},
     platform::{self, HiddenInput},
     secrets::{self, parse_name},
@@ -17,6 +18,7 @@ use whisp_client::{
 };
 use whisp_public_api::bodies::{
     Received,
+    dependents::{Change, DependentsQuery, Effect, Kind},
     team::{SecretInfo, SecretValue},
 };
 
@@ -66,6 +68,9 @@ pub enum SecretCommand {
         /// Also if actions, apps or feeds use it, which then fail
         #[arg(long)]
         force: bool,
+        /// Show what uses it, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         connection: Connection,
     },
@@ -104,7 +109,9 @@ impl SecretCommand {
                     print_table(&["NAME", "UPDATED"], listed.iter().map(row))
                 }
             }
-            Self::Delete { name, force, connection } => {
+            Self::Delete { name, force, dry_run: true, connection } => preview_deletion(&name, force, &connection),
+            // The host itself refuses to delete a secret that is in use.
+            Self::Delete { name, force, dry_run: false, connection } => {
                 let deleted = connection.client()?.delete(&secrets::route().join(&name).query("force", force));
                 let meant = || whisp_client::commands::suggest::among(&connection.client().ok()?, "secrets", &name);
                 let deleted = deleted.map_err(|error| whisp_client::commands::suggest::add_to(error, meant));
@@ -113,6 +120,16 @@ impl SecretCommand {
             }
         }
     }
+}
+
+fn preview_deletion(name: &str, force: bool, connection: &Connection) -> Result<(), Error> {
+    let client = connection.client()?;
+    if !secrets::names(&client)?.contains(name) {
+        return Err(Error::Failed(format!("There is no secret {name}; see `whisp secret list`")));
+    }
+    let query = DependentsQuery { project: None, changes: vec![Change::new(Kind::Secret, name, Effect::Delete)] };
+    let findings = Findings::ask(&client, DEFAULT_NAMESPACE, &query)?;
+    Safeguard { dry_run: true, force }.decide(&findings, &format!("delete secret {name}"), connection.json).map(drop)
 }
 
 fn report(connection: &Connection, secret: &Received<SecretInfo>, verb: &str, name: &str) -> Result<(), Error> {
