@@ -159,6 +159,7 @@ fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Re
             true => without_web::complete(provider, tree, settings, &mut plan)?,
             false => provider.complete(tree, settings, &mut plan)?,
         }
+        version_files::require_text(tree, &plan)?;
         version_files::name_unused(tree, &mut plan);
         if provider.is_compiled() {
             processes::name_missing_tools(&mut plan);

@@ -2,6 +2,7 @@
 
 use protocol::toolchain::Tool;
 use serde_json::Value;
+use whisp_base::text;
 
 use crate::{BuildPlan, FileTree, PlanRefusal, PlanSettings, VersionRange};
 
@@ -9,6 +10,14 @@ use crate::{BuildPlan, FileTree, PlanRefusal, PlanSettings, VersionRange};
 pub(crate) const FILES: [&str; 6] =
     [".mise.toml", "mise.toml", "mise/config.toml", ".config/mise.toml", ".config/mise/config.toml", ASDF];
 const ASDF: &str = ".tool-versions";
+/// The files that name the version of one tool.
+const SINGLE: [(Tool, &str); 4] = [
+    (Tool::Python, ".python-version"),
+    (Tool::Python, "runtime.txt"),
+    (Tool::Go, ".go-version"),
+    (Tool::Java, ".java-version"),
+];
+const MAX_CHECKED_BYTES: u64 = 1 << 20;
 
 pub(crate) struct DeclaredVersion {
     /// As it is written, such as `22`, `lts` or `temurin-21`.
@@ -22,6 +31,18 @@ pub(crate) fn declared(tree: &FileTree, tool: Tool) -> Option<DeclaredVersion> {
         let (_, text) = tools(tree, file).ok()?.into_iter().find(|(name, _)| is_name_of(tool, name))?;
         Some(DeclaredVersion { text, file })
     })
+}
+
+/// # Errors
+/// If a file that may name the version of a planned toolchain is garbled, so that another version would be used.
+pub(crate) fn require_text(tree: &FileTree, plan: &BuildPlan) -> Result<(), PlanRefusal> {
+    let names = |file_tool: Tool| plan.toolchains.iter().any(|need| need.tool == file_tool);
+    let single = SINGLE.into_iter().filter(|(tool, _)| names(*tool)).map(|(_, file)| file);
+    for file in single.chain((!plan.toolchains.is_empty()).then_some(ASDF)) {
+        let bytes = tree.head(file, MAX_CHECKED_BYTES).unwrap_or_default();
+        text::decode_list(&bytes).map_err(|error| format!("{file}: {error}"))?;
+    }
+    Ok(())
 }
 
 /// The first line of a file such as `.go-version`.

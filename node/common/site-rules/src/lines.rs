@@ -61,7 +61,11 @@ impl RuleFile {
             let Err(problem) = parse_line(line) else { continue };
             let subject = format!("{name}:{number}: {}", describe(line));
             let (warning, is_essential) = match problem {
-                LineProblem::Skipped(cause) => (format!("{subject} is not applied: {cause}"), is_essential(line)),
+                LineProblem::Skipped(cause) => {
+                    // A garbled line may be any rule.
+                    let is_garbled = whisp_base::text::decode_list(line.as_bytes()).is_err();
+                    (format!("{subject} is not applied: {cause}"), is_garbled || is_essential(line))
+                }
                 LineProblem::Ineffective(cause) => (format!("{subject} has no effect: {cause}"), false),
                 LineProblem::Exposing(cause) => (format!("{subject} has no effect: {cause}"), true),
             };

@@ -195,6 +195,14 @@ fn encodings_and_line_ends_do_not_matter() {
 }
 
 #[test]
+fn a_garbled_rule_is_a_refusal() {
+    for (file, bytes) in [(REDIRECTS_FILE, &b"#\n/caf\xe9 /b"[..]), ("_headers", b"/*\n \0X\0:\0 \0a\0")] {
+        let refusal = load(file, bytes).refusal.unwrap();
+        assert!(refusal.starts_with(&format!("{file}:2:")), "{refusal}");
+    }
+}
+
+#[test]
 fn rules_within_the_limits_apply_and_the_rest_is_named() {
     for (rest, line, cause) in [
         ("/c /d\n".repeat(20_000), ":20001:", "20000 lines"),

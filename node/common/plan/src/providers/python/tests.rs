@@ -124,6 +124,15 @@ fn requirements_are_read_as_windows_saves_them() {
 }
 
 #[test]
+fn a_garbled_version_file_is_refused() {
+    for file in [".python-version", ".tool-versions"] {
+        let tree = FileTree::memory([("app.py", FLASK.into()), (file, b"3\0.\x001\x002\0".to_vec())]);
+        let refusal = plan_app(&tree, &PlanSettings::default()).unwrap_err().message;
+        assert!(refusal.starts_with(&format!("{file}: line 1 is not UTF-8")), "{refusal}");
+    }
+}
+
+#[test]
 fn a_path_that_only_the_installer_understands_is_never_cached() {
     for line in ["file:lib", "a @ file://${PWD}/lib", "-f .", "--no-index --find-links lib", "-i lib", "${OWN}"] {
         let plan = planned(&[APP, ("lib/setup.py", ""), ("requirements.txt", line)], json!({}));
