@@ -65,7 +65,7 @@ void serve(async (entry) => {
  * @param {ServerResponse} outgoing
  */
 async function handle(app, incoming, outgoing) {
-    const work = new Work();
+    const work = new Work(incoming.socket);
     /** @type {Request | undefined} */
     let request;
     try {

@@ -1,13 +1,19 @@
 // Tells the node how long a request's `waitUntil` keeps the container busy.
 //
 // A response that may be followed by work has the header `x-whisp-wait-until: ID`. After its body, the node sends a
-// request with that header, which is answered with 204 once the work has settled.
+// request with that header, which is answered with 204 once the work has settled. If the connection closes before
+// that, the node asks on another one about the ID `abandoned`.
 const { IDLE_TIMEOUT_MS, delayExit, report } = require('./app-server.js');
 
 const HEADER = 'x-whisp-wait-until';
+const ABANDONED = 'abandoned';
+// The node's question may overtake the end of the connection that it is about.
+const CLOSE_DELAY_MS = 50;
 
 /** @type {Map<string, Work>} what the node has been told of and has not asked about */
 const announced = new Map();
+/** @type {Set<Work>} what has not settled, and nobody has asked about */
+const unclaimed = new Set();
 let lastId = 0;
 
 /** The response to one request, and the promises that its handler passed to `waitUntil`. */
@@ -19,6 +25,13 @@ class Work {
     #expiry;
     /** @type {(() => void)[]} */
     #listeners = [];
+    #socket;
+
+    /** @param {import('net').Socket} socket that of the request */
+    constructor(socket) {
+        this.#socket = socket;
+        unclaimed.add(this);
+    }
 
     /** @param {unknown} promise */
     waitUntil = (promise) => {
@@ -50,7 +63,7 @@ class Work {
     responded() {
         this.#isResponding = false;
         // A promise may never settle, and the node may never ask.
-        if (announced.has(this.#id)) this.#expiry = setTimeout(() => this.#forget(), IDLE_TIMEOUT_MS).unref();
+        if (this.#promises > 0 && unclaimed.has(this)) this.#expiry = setTimeout(() => this.#forget(), IDLE_TIMEOUT_MS).unref();
         this.#settle();
     }
 
@@ -67,6 +80,7 @@ class Work {
 
     #forget() {
         announced.delete(this.#id);
+        unclaimed.delete(this);
         clearTimeout(this.#expiry);
     }
 
@@ -77,11 +91,18 @@ class Work {
      * @param {import('http').ServerResponse} response
      */
     static answer(id, response) {
-        const done = () => void response.writeHead(204).end();
-        const work = announced.get(id);
-        if (work === undefined) return done();
-        work.#forget();
-        work.onSettled(done);
+        void Work.#settled(id).then(() => response.writeHead(204).end());
+    }
+
+    /** @param {string} id */
+    static async #settled(id) {
+        if (id === ABANDONED && unclaimed.size > 0) await new Promise((resolve) => setTimeout(resolve, CLOSE_DELAY_MS));
+        const all = id === ABANDONED ? [...unclaimed].filter((work) => !work.#socket.readable) : [announced.get(id)];
+        await Promise.all(all.map((work) => new Promise((resolve) => {
+            if (work === undefined) return resolve(undefined);
+            work.#forget();
+            work.onSettled(() => resolve(undefined));
+        })));
     }
 }
 

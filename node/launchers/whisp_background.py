@@ -18,9 +18,14 @@ from contextvars import ContextVar
 from typing import Any
 
 HEADER = b"x-whisp-wait-until"
+ABANDONED = b"abandoned"
+# The node's question may overtake the end of the connection that it is about.
+CLOSE_DELAY_SECONDS = 0.05
 
 # The calls that have been announced and have not returned, by ID.
-announced: dict[bytes, asyncio.Event] = {}
+announced: dict[bytes, Response] = {}
+# The calls that have not returned, and that nobody has asked about.
+unclaimed: set[Response] = set()
 ids = itertools.count(1)
 current: ContextVar[Response | None] = ContextVar("response", default=None)
 
@@ -37,6 +42,19 @@ class Response:
         self.timer: asyncio.Handle | None = None
         self.flushing: asyncio.Future[None] | None = None
         self.id = b""
+        # Set once the node has asked about the call.
+        self.returned: asyncio.Event | None = None
+        unclaimed.add(self)
+
+    def is_abandoned(self) -> bool:
+        """`forward` is a method of uvicorn's object for the request."""
+        transport = getattr(getattr(self.forward, "__self__", None), "transport", None)
+        return transport is not None and transport.is_closing()
+
+    def claim(self) -> asyncio.Event:
+        unclaimed.discard(self)
+        self.returned = self.returned or asyncio.Event()
+        return self.returned
 
     async def send(self, message: dict[str, Any]) -> None:
         if not self.has_begun:
@@ -60,7 +78,7 @@ class Response:
 
     def announce(self) -> None:
         self.id = b"%d" % next(ids)
-        announced[self.id] = asyncio.Event()
+        announced[self.id] = self
         start = self.held[0]
         self.held[0] = {**start, "headers": [*start.get("headers", ()), (HEADER, self.id)]}
 
@@ -77,8 +95,10 @@ class Response:
         try:
             await (self.flushing or self.flush())
         finally:
-            if self.id:
-                announced.pop(self.id).set()
+            announced.pop(self.id, None)
+            unclaimed.discard(self)
+            if self.returned is not None:
+                self.returned.set()
 
 
 def awaited_id(scope: dict[str, Any]) -> bytes | None:
@@ -88,8 +108,12 @@ def awaited_id(scope: dict[str, Any]) -> bytes | None:
 
 
 async def answer(call_id: bytes, send: Callable[[Any], Awaitable[None]]) -> None:
-    if call_id in announced:
-        await announced[call_id].wait()
+    calls = [announced[call_id]] if call_id in announced else []
+    if call_id == ABANDONED and unclaimed:
+        await asyncio.sleep(CLOSE_DELAY_SECONDS)
+        calls = [call for call in unclaimed if call.is_abandoned()]
+    for returned in [call.claim() for call in calls]:
+        await returned.wait()
     await send({"type": "http.response.start", "status": 204, "headers": []})
     await send({"type": "http.response.body"})
 

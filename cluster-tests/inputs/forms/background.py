@@ -25,6 +25,8 @@ async def app(scope, receive, send):
     if kind in ("async", "blocking"):
         await PlainTextResponse("accepted", background=BackgroundTask(work, kind))(scope, receive, send)
         return
+    if kind == "left":
+        await work(kind)
     await PlainTextResponse("accepted")(scope, receive, send)
     if kind == "raw":
         await work(kind)

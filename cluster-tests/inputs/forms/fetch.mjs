@@ -29,6 +29,10 @@ const routes = {
     context.waitUntil(new Promise((resolve) => (release = resolve)).then(() => events.push('finished')));
     return new Response('accepted');
   },
+  '/later-endless': (request, env, context) => {
+    routes['/later'](request, env, context);
+    return new Response(new ReadableStream({ start: (controller) => controller.enqueue(Buffer.from('first\n')) }));
+  },
   '/release': () => new Response(release()),
   '/throw': async () => {
     void Promise.reject(new Error('forgotten'));

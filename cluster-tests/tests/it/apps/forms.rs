@@ -317,6 +317,11 @@ mod slow {
             let path = format!("//api/v1/state/containers/_/data/{kind}");
             wait::until(TIMEOUT, "the task to finish", || api.get(&path).status == 200);
         }
+        let leaving = visitor.request(Method::GET, "/left").timeout(std::time::Duration::from_millis(500));
+        leaving.send().unwrap_err();
+        wait::until(TIMEOUT, "the handler to finish", || {
+            api.get("//api/v1/state/containers/_/data/left").status == 200
+        });
         let containers = || api.get("/appstats/tasks").expect(200)["containers"].take();
         wait::until(TIMEOUT, "the app to stop", || containers() == 0);
     }
@@ -327,11 +332,19 @@ mod slow {
         let containers = |name: &str| api.get(&format!("/appstats/{name}")).expect(200)["containers"].take();
         let busy = serve(&node, "busy", &app(NODEJS, "fetch", "fetch"));
         assert_eq!(busy.get("/later").text().unwrap(), "accepted");
+        // Without a grace period, the work ends with its container.
+        let mut left = app(NODEJS, "fetch", "fetch");
+        let no_grace = json!({ "key": "whisp-processes", "value": { "stopGraceMs": 0 } });
+        left["annotations"].as_array_mut().unwrap().push(no_grace);
+        let left = serve(&node, "left", &left);
+        drop(left.get("/later-endless"));
         // An app that was used later is removed first.
         serve(&node, "idle", &app(NODEJS, "fetch", "fetch")).json("/events");
         wait::until(TIMEOUT, "the idle app to stop", || containers("idle") == 0);
-        assert_eq!(busy.get("/release").status(), 200);
-        assert_eq!(busy.json("/events"), json!(["finished"]));
-        wait::until(TIMEOUT, "the busy app to stop", || containers("busy") == 0);
+        for visitor in [busy, left] {
+            assert_eq!(visitor.get("/release").status(), 200);
+            assert_eq!(visitor.json("/events"), json!(["finished"]));
+        }
+        wait::until(TIMEOUT, "the busy apps to stop", || containers("busy") == 0 && containers("left") == 0);
     }
 }

@@ -10,11 +10,13 @@
 //! | `trial` | try a version's workers before its promotion, and an app with new variables before they are stored |
 //! | `warm_up` | start a version's `min-warm` containers before its promotion |
 //! | `upstream`, `tunnel` | the connection to a server, which passes through the peer if necessary |
+//! | `background` | keep a container busy while a handler works on after its response |
 //! | `streams` | limit and end long-lived responses and WebSockets |
 //! | `report`, `stats` | count requests, and record failures and a sample |
 //! | `status` | decide whether an app is down |
 
 mod access;
+mod background;
 mod place;
 mod probe;
 mod report;
@@ -42,6 +44,7 @@ use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
 pub(crate) use self::warm_up::WarmingCandidates;
 pub use self::{
     access::{Admission, AppCaller},
+    background::{WAIT_UNTIL, wait_until_request},
     place::Reuse,
     probe::Probed,
     report::Served,

@@ -112,7 +112,7 @@ impl Apps {
             if let Some(stream) = idle
                 && let Some(slot) = warm.take()
             {
-                return Ok(Upstream::local(stream, slot, true, Watchdog::new(self, target), permits));
+                return Ok(Upstream::local(self, target, stream, slot, true, permits));
             }
         }
         // Boxed to keep this path out of every request's future.
@@ -259,16 +259,15 @@ impl Apps {
         let mut attempts = 0;
         loop {
             let slot = self.started_slot(&mut target, first.take(), deadline).await?;
-            let watchdog = Watchdog::new(self, &target);
             if let Some(stream) = reuse.max_idle().and_then(|max_idle| slot.take_idle(max_idle)) {
-                return Ok(Upstream::local(stream, slot, true, watchdog, permits));
+                return Ok(Upstream::local(self, &target, stream, slot, true, permits));
             }
             let connected = tokio::time::timeout(target.timeout(), slot.connect()).await;
             let error = match connected {
-                Ok(Ok(stream)) => return Ok(Upstream::local(stream, slot, false, watchdog, permits)),
+                Ok(Ok(stream)) => return Ok(Upstream::local(self, &target, stream, slot, false, permits)),
                 Ok(Err(error)) => error,
                 Err(_elapsed) => {
-                    watchdog.unanswered(slot, None, target.timeout());
+                    Watchdog::new(self, &target).unanswered(slot, None, target.timeout());
                     let cause = "The app accepted no connection within its timeout.";
                     return Err(Failure::new(FailureKind::TimedOut, cause));
                 }
@@ -276,7 +275,7 @@ impl Apps {
             // Containers that died while they were idle do not count.
             attempts += usize::from(slot.start_time().is_some());
             match error.kind() {
-                io::ErrorKind::ConnectionRefused => watchdog.refused(slot).await,
+                io::ErrorKind::ConnectionRefused => Watchdog::new(self, &target).refused(slot).await,
                 _ => slot.destroy(),
             }
             if attempts == MAX_ATTEMPTS || Instant::now() >= deadline {

@@ -17,7 +17,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use whisp_base::fair_permits::BudgetPermit;
 use whisp_containers::{Lease, app::AppServer};
 
-use super::{tunnel::Tunnel, watchdog::Watchdog};
+use super::{Apps, Target, background::BackgroundWork, tunnel::Tunnel, watchdog::Watchdog};
 
 /// How long a process may take to be seen as exited after its connection has closed.
 pub(super) const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -29,15 +29,17 @@ pub(super) struct Slot {
     lease: Option<Lease>,
     /// Set if the container was started for this request.
     start_time: Option<Duration>,
+    /// What keeps the lease after the slot is dropped.
+    left_behind: Option<BackgroundWork>,
 }
 
 impl Slot {
     pub fn new(lease: Lease) -> Self {
-        Self { lease: Some(lease), start_time: None }
+        Self { lease: Some(lease), start_time: None, left_behind: None }
     }
 
     pub fn started(lease: Lease, start_time: Duration) -> Self {
-        Self { lease: Some(lease), start_time: Some(start_time) }
+        Self { lease: Some(lease), start_time: Some(start_time), left_behind: None }
     }
 
     pub fn is_started(&self) -> bool {
@@ -77,8 +79,9 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let is_running = self.running_server().is_some();
-        match self.lease.take() {
-            Some(lease) if !lease.initialized || is_running => lease.release(),
+        match (self.lease.take(), self.left_behind.take()) {
+            (Some(lease), Some(work)) if is_running => work.hold(Self::new(lease)),
+            (Some(lease), _) if !lease.initialized || is_running => lease.release(),
             dead => drop(dead),
         }
     }
@@ -120,6 +123,8 @@ struct Local {
     /// `None` once the server has reacted, unless that was a server error.
     watchdog: Option<Watchdog>,
     has_reacted: bool,
+    /// `None` once a response has begun that announces no work.
+    background: Option<BackgroundWork>,
 }
 
 impl Local {
@@ -128,6 +133,7 @@ impl Local {
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
         if !std::mem::replace(&mut self.has_reacted, true) {
             self.watchdog.take_if(|watchdog| !watchdog.suspects(&buffer.filled()[before..]));
+            self.background.take_if(|_| !BackgroundWork::is_announced(&buffer.filled()[before..]));
         }
         if buffer.filled().len() > before
             && let Some(server) = self.slot.server()
@@ -141,14 +147,15 @@ impl Local {
 /// A timeout, a visitor who leaves and a closed tunnel have only this in common: they drop the connection.
 impl Drop for Upstream {
     fn drop(&mut self) {
-        if let Some(Route::Local(local)) = self.route.take()
-            && let Local { stream, slot, sent_at: Some(sent_at), watchdog: Some(watchdog), has_reacted } = *local
-        {
-            if has_reacted {
-                watchdog.failed(slot);
-            } else {
-                watchdog.unanswered(slot, Some(stream), sent_at.elapsed());
-            }
+        let Some(Route::Local(local)) = self.route.take() else { return };
+        let Local { stream, mut slot, sent_at: Some(sent_at), watchdog, has_reacted, background } = *local else {
+            return;
+        };
+        slot.left_behind = background.filter(|work| has_reacted || !work.is_overdue(sent_at.elapsed()));
+        match watchdog {
+            Some(watchdog) if has_reacted => watchdog.failed(slot),
+            Some(watchdog) => watchdog.unanswered(slot, Some(stream), sent_at.elapsed()),
+            None => {}
         }
     }
 }
@@ -156,8 +163,16 @@ impl Drop for Upstream {
 const HAS_ROUTE: &str = "a connection has its route until it is consumed";
 
 impl Upstream {
-    pub(super) fn local(stream: TcpStream, slot: Slot, is_reused: bool, watchdog: Watchdog, permits: Permits) -> Self {
-        let local = Local { stream, slot, sent_at: None, watchdog: Some(watchdog), has_reacted: false };
+    pub(super) fn local(
+        apps: &Apps,
+        target: &Target,
+        stream: TcpStream,
+        slot: Slot,
+        is_reused: bool,
+        permits: Permits,
+    ) -> Self {
+        let (watchdog, background) = (Some(Watchdog::new(apps, target)), BackgroundWork::of(apps, target));
+        let local = Local { stream, slot, sent_at: None, watchdog, has_reacted: false, background };
         Self { route: Some(Route::Local(Box::new(local))), is_reused, _permits: permits }
     }
 

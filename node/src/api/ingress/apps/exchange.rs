@@ -21,12 +21,9 @@ use tokio::{
     io::AsyncWrite,
     time::{Instant, sleep},
 };
-use whisp_invoke::apps::{Upstream, poll_chunk};
+use whisp_invoke::apps::{Upstream, poll_chunk, wait_until_request};
 
-use super::{
-    request,
-    response::{Head, Invalid},
-};
+use super::response::{Head, Invalid};
 use crate::api::{request::body::BodyStream, transport::client::ClientConnection};
 
 /// Why an exchange failed.
@@ -205,7 +202,7 @@ impl Exchange {
             return;
         }
         let Some(id) = wait_until.as_ref().and_then(|id| id.to_str().ok()) else { return self.upstream.keep() };
-        let mut exchange = Self::new(self.upstream, request::wait_until(id), None, ClientConnection::None);
+        let mut exchange = Self::new(self.upstream, wait_until_request(id), None, ClientConnection::None);
         actix_web::rt::spawn(async move {
             if let Ok(head) = exchange.head(timeout).await {
                 exchange.finish(head.keep_alive && !head.may_have_body(), None, timeout);

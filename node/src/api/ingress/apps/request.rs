@@ -24,9 +24,6 @@ use crate::api::{
     },
 };
 
-/// The fetch and ASGI launchers' header for work that continues after a response.
-pub(super) const WAIT_UNTIL: &str = "x-whisp-wait-until";
-
 /// What follows the head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
@@ -171,11 +168,6 @@ fn put(head: &mut Vec<u8>, name: &str, parts: &[impl AsRef<[u8]>]) {
     head.extend_from_slice(b"\r\n");
 }
 
-/// Asks the launcher to answer once the work `id` is done.
-pub(super) fn wait_until(id: &str) -> Bytes {
-    format!("GET / HTTP/1.1\r\nhost: localhost\r\n{WAIT_UNTIL}: {id}\r\n\r\n").into()
-}
-
 #[cfg(test)]
 mod tests {
     use actix_web::http::header::{HeaderName, HeaderValue};
@@ -225,7 +217,7 @@ mod tests {
             ("x-forwarded-prefix", "//elsewhere"),
             ("forwarded", "for=10.0.0.1"),
             ("x-oidc-sub", "admin"),
-            (WAIT_UNTIL, "1"),
+            (whisp_invoke::apps::WAIT_UNTIL, "1"),
             ("upgrade", "h2c"),
             ("expect", "100-continue"),
             ("cookie", "a=1"),

@@ -11,8 +11,9 @@ use actix_web::{
     web::{Buf, Bytes},
 };
 use whisp_base::http1::{ChunkedDecoder, Framing, has_token, parse_head_with};
+use whisp_invoke::apps::WAIT_UNTIL;
 
-use super::request::{WAIT_UNTIL, is_hop_by_hop};
+use super::request::is_hop_by_hop;
 
 /// Why a response is not valid HTTP.
 pub(super) type Invalid = io::Error;
