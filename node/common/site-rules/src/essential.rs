@@ -48,6 +48,6 @@ pub fn is_essential_redirect(line: &str) -> bool {
     }
 }
 
-fn status_in(words: &[&str]) -> Option<(usize, u16)> {
+pub(crate) fn status_in(words: &[&str]) -> Option<(usize, u16)> {
     words.iter().enumerate().find_map(|(at, word)| Some((at, word.trim_end_matches('!').parse().ok()?)))
 }

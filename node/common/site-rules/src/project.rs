@@ -12,12 +12,14 @@ use whisp_plan::{
 };
 
 use crate::{
-    HEADERS_FILE, READ_LIMIT, RULE_FILES,
-    essential::{is_essential_header, is_essential_redirect},
+    HEADERS_FILE, READ_LIMIT, REDIRECTS_FILE, RULE_FILES,
+    essential::{is_essential_header, is_essential_redirect, status_in},
     foreign,
     headers::is_source,
     lines::{RuleFile, describe},
 };
+
+const WRANGLER_FILES: [&str; 3] = ["wrangler.toml", "wrangler.json", "wrangler.jsonc"];
 
 /// The files of an app as its author has them. Paths are relative to its top.
 pub struct Project<'a> {
@@ -40,6 +42,33 @@ impl Project<'_> {
             warnings.extend(foreign::check(&path, bytes).map_err(|problem| refusal(&problem, &path))?);
         }
         Ok(warnings)
+    }
+
+    /// Checks the `_redirects` of the site in `dir`, if it is written for Cloudflare, whose default status is 302.
+    ///
+    /// # Errors
+    /// The refusal, if a redirect has no status. Browsers would keep the 301 that it gets.
+    pub fn check_default_status(&self, dir: &str) -> Result<(), String> {
+        let has = |path: &str| (self.head)(path, 1).is_some();
+        if !WRANGLER_FILES.into_iter().any(has) || has("netlify.toml") {
+            return Ok(());
+        }
+        for directory in source_directories(dir).iter().map(String::as_str).chain([dir]) {
+            let path = join(directory, REDIRECTS_FILE);
+            let file = RuleFile::new(REDIRECTS_FILE, self.read(&path).unwrap_or_default());
+            let lacks_status = |line: &str| {
+                let words: Vec<&str> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
+                words.len() == 2 && status_in(&words).is_none()
+            };
+            if let Some((number, line)) = file.lines().find(|(_, line)| lacks_status(line)) {
+                return Err(format!(
+                    "{path}:{number}: {} has no status, which means 302 on Cloudflare but a permanent 301 here; end \
+                     each such line with 302 or 301",
+                    describe(line)
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Compares the rule files where a site's sources are with those of the finished site in `dir`, which `read_site`

@@ -23,6 +23,7 @@ pub(super) fn check(
     let dir = plan.static_files().map(|files| files.dir.as_str());
     let mut warnings = files.check_foreign(dir)?;
     let Some(dir) = dir else { return Ok(warnings) };
+    files.check_default_status(dir)?;
     let site = uploaded.subtree(dir);
     for name in RULE_FILES.into_iter().filter(|name| !site.has(name)) {
         if plan.build_command.is_none() && project.has(&join(dir, name)) {
@@ -98,6 +99,17 @@ mod tests {
         {
             assert!(checked(file, text, false).unwrap_err().contains(&format!("write `{file}` in")), "{text}");
             assert!(checked(file, text, true).is_ok(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_redirect_for_cloudflare_needs_its_status() {
+        for (other, rules, is_refused) in
+            [("wrangler.toml", "/a /b", true), ("wrangler.toml", "/a /b 302\n/c 410", false), ("a.txt", "/a /b", false)]
+        {
+            let project = FileTree::memory([("dist/index.html", ""), ("dist/_redirects", rules), (other, "")]);
+            let plan = whisp_plan::plan_app(&project, &PlanSettings::default()).unwrap();
+            assert_eq!(check(&project, &project, &plan, |_| false).is_err(), is_refused, "{other}: {rules}");
         }
     }
 
