@@ -105,22 +105,18 @@ fn neither_an_outage_nor_a_host_that_fits_too_downgrades_an_app() {
 }
 
 #[test]
-fn an_app_that_has_outgrown_its_declaration_is_not_downgraded_until_that_changes() {
+fn an_app_never_runs_on_another_series_than_it_declares() {
     let channel = Channel::start();
     channel.publish_node("17.1.0");
     let mut node = start(format!("{}download = false", channel.config()));
-    deploy(&node, "shop", "17");
+    let failed = try_deploy(&node, "shop", "17");
+    assert!(failed.code != 0 && failed.stderr.contains("Declare another version"), "{failed:#?}");
     node.stop();
     node.configure(&channel.config());
     node.start_again();
 
-    let Finished { stderr, .. } = deploy(&node, "shop", "17");
-    assert_runs_on(&node, "shop", "host");
-    assert!(stderr.contains("but the app stays on nodejs:"), "{stderr}");
-    for _ in 0..2 {
-        deploy(&node, "shop", "17.1");
-        assert_runs_on(&node, "shop", "17.1.0");
-    }
+    deploy(&node, "shop", "17");
+    assert_runs_on(&node, "shop", "17.1.0");
 }
 
 #[test]

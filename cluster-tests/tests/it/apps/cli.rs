@@ -4,6 +4,7 @@ mod flags;
 mod operating;
 mod recipe;
 mod tags;
+mod temporary_data;
 mod variable_files;
 
 use std::fs;

@@ -180,7 +180,7 @@ mod slow {
 
         let script = "python3 -m venv venv && venv/bin/pip install --quiet django==5.2.20 && mkdir django && \
                       venv/bin/django-admin startproject mysite django && echo django==5.2.20 > django/requirements.txt";
-        for visitor in site.deploy_generated("django", script, &[], "wsgi") {
+        for visitor in site.deploy_generated("django", script, &["--temporary-data"], "wsgi") {
             page(&visitor, "/", "The install worked successfully!");
             let login = visitor.get("/admin/login/");
             assert!(login.headers()["set-cookie"].to_str().unwrap().starts_with("csrftoken="));

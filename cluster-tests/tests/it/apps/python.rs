@@ -25,8 +25,13 @@ impl Site {
     /// Adds `files` to the project `name`, deploys it, and returns what the command said.
     #[track_caller]
     fn deploy(&self, name: &str, files: &[(&str, &str)]) -> String {
+        self.deploy_with(name, files, &[])
+    }
+
+    #[track_caller]
+    fn deploy_with(&self, name: &str, files: &[(&str, &str)], flags: &[&str]) -> String {
         files.iter().for_each(|(file, text)| _ = self.user.write(&format!("{name}/{file}"), text));
-        let finished = self.user.run(&["app", "deploy", name, name]);
+        let finished = self.user.run(&[&["app", "deploy", name, name], flags].concat());
         assert_eq!(finished.code, 0, "{name}: {}", finished.stderr);
         finished.stderr
     }

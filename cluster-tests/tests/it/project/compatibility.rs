@@ -13,7 +13,7 @@ fn problems(user: &ClientCommand, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn an_old_runtime_takes_the_default_unless_the_deployment_is_strict() {
+fn a_function_never_runs_on_another_version_than_it_names() {
     let (node, user) = start(dev_options());
     user.write(
         "manifest.yaml",
@@ -30,14 +30,21 @@ fn an_old_runtime_takes_the_default_unless_the_deployment_is_strict() {
     assert!(refused.contains("has 2 problems") && refused.contains("write `nodejs:default`, or "), "{refused}");
     assert_eq!(snapshot(&node.api()), json!({}));
 
-    let finished = user.run(&["deploy"]);
-    assert_eq!((finished.code, finished.stderr.lines().count()), (0, 2), "{finished:#?}");
-    let warning =
-        "warning: manifest.yaml:4:29: the host does not run `nodejs:10`, so `nodejs:20` is used for 2 actions";
-    assert!(finished.stderr.starts_with(warning), "{finished:#?}");
+    let refused = problems(&user, &["deploy"]);
+    assert!(refused.contains("no runtime `nodejs:10`") && !refused.contains("no runtime `python:3`"), "{refused}");
+
+    user.write("old/index.js", "exports.main = () => ({});");
+    user.write("old/.nvmrc", "18");
+    assert!(user.fails(1, &["action", "create", "old", "old"]).contains(".nvmrc asks for 18, but"));
+    user.write("manifest.yaml", "packages: {p: {actions: {a: {function: old, runtime: 'nodejs:default'}}}}");
+    assert!(problems(&user, &["deploy"]).contains(".nvmrc asks for 18, but"));
+
+    let actions = "{a: {function: old, runtime: 'nodejs:18'}, b: {code: x, runtime: 'python:3'}}";
+    user.write("manifest.yaml", format!("packages: {{p: {{actions: {actions}}}}}"));
+    user.ok(&["deploy"]);
     let stored = snapshot(&node.api());
-    let kinds = ["a", "b", "c", "d"].map(|name| stored[format!("actions/p/{name}")]["exec"]["kind"].clone());
-    assert_eq!(kinds, ["nodejs:20", "nodejs:20", "python:3.10", "nodejs:18"]);
+    let kinds = ["a", "b"].map(|name| stored[format!("actions/p/{name}")]["exec"]["kind"].clone());
+    assert_eq!(kinds, ["nodejs:18", "python:3.10"]);
     assert_eq!(changes(&user, &["deploy"]), [""; 0]);
 }
 

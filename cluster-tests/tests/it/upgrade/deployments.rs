@@ -6,8 +6,7 @@ mod slow {
     use super::super::{slow::previous, *};
 
     /// Deploys the project with each client at each stage. The app must answer with its file `mark`.
-    /// Only the first deployment gets `first_flags`.
-    fn deploy_at_every_stage(files: &[(&str, &str)], mut first_flags: &[&str], warning: Option<&str>) {
+    fn deploy_at_every_stage(files: &[(&str, &str)], warning: Option<&str>) {
         let Some(previous) = previous() else { return };
         let mut node = TestNode::start(previous.clone(), Options::default());
         for stage in ["previous", "upgraded", "finalized"] {
@@ -26,8 +25,7 @@ mod slow {
                 files.iter().for_each(|(name, text)| _ = user.write(&format!("shop/{name}"), text));
                 let mark = format!("{client} client, {stage} node");
                 user.write("shop/mark", &mark);
-                let deploy = [&["app", "deploy", "shop", "shop"][..], std::mem::take(&mut first_flags)].concat();
-                let finished = user.run(&deploy);
+                let finished = user.run(&["app", "deploy", "shop", "shop"]);
                 assert_eq!(finished.code, 0, "{mark}: {finished:#?}");
                 assert_eq!(Visitor::new(node.address(), "shop").get("/").text().unwrap(), mark);
                 if let Some(warning) = warning.filter(|_| client == "new") {
@@ -38,32 +36,19 @@ mod slow {
     }
 
     #[test]
-    fn a_node_js_server_with_a_build_and_an_unmet_version() {
-        let package = r#"{"engines": {"node": ">=98"}, "scripts": {"build": "cp mark made", "start": "node a.js"}}"#;
+    fn a_node_js_server_with_a_build() {
+        let package = r#"{"scripts": {"build": "cp mark made", "start": "node a.js"}}"#;
         let server = "const { readFileSync } = require('fs'); readFileSync('signing.key');
             require('http').createServer((_, response) => response.end(readFileSync('made'))).listen(3000);";
-        let files = [
-            ("package.json", package),
-            ("a.js", server),
-            ("signing.key", "k"),
-            (".whispignore", "!signing.key"),
-            (".npmrc", "engine-strict=true"),
-        ];
-        deploy_at_every_stage(&files, &[], Some(">=98"));
+        let files =
+            [("package.json", package), ("a.js", server), ("signing.key", "k"), (".whispignore", "!signing.key")];
+        deploy_at_every_stage(&files, None);
     }
 
     #[test]
     fn a_flask_app_without_requirements() {
         let app = "from flask import Flask\napp = Flask(__name__)\napp.get('/')(lambda: open('mark').read())\n";
-        deploy_at_every_stage(&[("app.py", app)], &[], Some("requirements.txt"));
-    }
-
-    #[test]
-    fn a_python_app_that_is_too_new_for_its_runtime_txt() {
-        let app = "from flask import Flask\napp = Flask(__name__)\nmatch 1:\n    case 1: app.get('/')(lambda: open('mark').read())\n";
-        let files = [("app.py", app), ("requirements.txt", "flask"), ("runtime.txt", "python-3.9")];
-        // Release 0.3.0 chose this kind whatever the project declared.
-        deploy_at_every_stage(&files, &["--kind", "python:3.10"], Some("runtime.txt"));
+        deploy_at_every_stage(&[("app.py", app)], Some("requirements.txt"));
     }
 
     #[test]
@@ -75,7 +60,7 @@ func main() {
     http.ListenAndServe(":"+os.Getenv("PORT"), nil)
 }
 "#;
-        deploy_at_every_stage(&[("go.mod", "module example.test/shop\ngo 1.19\n"), ("main.go", main)], &[], None);
+        deploy_at_every_stage(&[("go.mod", "module example.test/shop\ngo 1.19\n"), ("main.go", main)], None);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
 //! | `own_image` | Apps from a Dockerfile or an image archive |
 //! | `recipe` | What a deployment of the source lacks of the Dockerfile |
+//! | `completeness`, `database_variables` | Refuse an app that would lose its data, or lack what its project declares |
 //! | `describe` | Prints a plan |
 //! | `hosts` | The namespace's host names, and `whisp app host` |
 //! | `certificates` | Waits for their certificates |
@@ -23,6 +24,8 @@
 pub(crate) mod bundle;
 pub(crate) mod certificates;
 pub(crate) mod commit;
+pub(crate) mod completeness;
+mod database_variables;
 mod declared_access;
 mod deploy;
 mod describe;

@@ -31,6 +31,7 @@ mod check;
 mod closing;
 pub(crate) mod command;
 mod compare;
+mod completeness;
 pub(crate) mod dependents;
 mod fingerprints;
 mod hidden;

@@ -4,6 +4,7 @@ use protocol::toolchain::Tool;
 
 use crate::{
     BuildPlan, FileTree, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange,
+    model::DeclaredRuntime,
     programs::{self, EnvironmentFile, Programs},
     provider::ActionProvider,
     providers,
@@ -42,6 +43,27 @@ impl BuildPlan {
         let reason = format!("the kind is {}", settings.kind.as_deref().unwrap_or_default());
         let need = ToolchainNeed { tool, range, at_runtime: true, if_unmet: IfUnmet::Refuse, reason };
         Self { language: tool.as_str().to_owned(), toolchains: vec![need], programs, ..Self::default() }
+    }
+}
+
+impl DeclaredRuntime {
+    /// `None` unless `kind` is a family's default, because a version in it is the user's choice.
+    pub fn of(tree: &FileTree, kind: &str) -> Option<Self> {
+        let family = kind.strip_suffix(":default")?;
+        provider(family)?.declared_runtime(tree).filter(|declared| declared.range != VersionRange::Any)
+    }
+
+    /// `kind` is the host's default, such as `nodejs:20`.
+    ///
+    /// # Errors
+    /// The cause, if the function would run on another series.
+    pub fn check(&self, kind: &str) -> Result<(), String> {
+        match kind.split_once(':') {
+            Some((_, series)) if !self.range.overlaps(series) => {
+                Err(format!("{}, but the function would run on the default, {kind}", self.reason))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -39,6 +39,9 @@ pub struct BuildPlan {
     /// The release command and the workers.
     pub processes: Vec<DeclaredProcess>,
     pub warnings: Vec<String>,
+    /// Where the plan departs from what the project asks for, each with the next step. A client refuses such an app.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deviations: Vec<String>,
     /// Directories with the output of builds on the user's machine, which are not uploaded.
     pub excluded: Vec<String>,
     pub local_build: Option<LocalBuild>,
@@ -76,10 +79,26 @@ pub struct ToolchainNeed {
 #[serde(rename_all = "camelCase")]
 pub enum IfUnmet {
     Refuse,
+    /// It takes another version of the same series, such as Node.js 22 or Python 3.13, and warns.
+    SameSeries,
     /// It takes the closest version, and warns.
     Warn,
     /// It builds without the tool.
     Skip,
+}
+
+impl IfUnmet {
+    /// For a compiler. A minimum needs no refusal, because the compiler checks it.
+    pub(crate) fn of_compiler(pinned: Option<&(VersionRange, String)>) -> Self {
+        if pinned.is_some() { Self::SameSeries } else { Self::Warn }
+    }
+}
+
+/// The versions of Node.js or Python that a function's project asks for.
+pub struct DeclaredRuntime {
+    pub range: VersionRange,
+    /// Such as ".nvmrc asks for 22".
+    pub reason: String,
 }
 
 /// The installation of third-party packages. A later build with equal inputs reuses its result.

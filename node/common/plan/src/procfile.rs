@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::app::processes::{RELEASE, WEB, check_worker_name};
 
-use crate::{BuildPlan, DeclaredProcess, FileTree, PlanRefusal};
+use crate::{BuildPlan, DeclaredProcess, FileTree, PlanRefusal, PlanSettings};
 
 pub(crate) const FILE: &str = "Procfile";
 /// The plan lists this many unused lines.
@@ -33,7 +33,7 @@ pub(crate) fn name_unused_lines(tree: &FileTree, plan: &mut BuildPlan) {
         Ok(lines) => lines,
         Err(refusal) => return plan.warnings.push(refusal.message),
     };
-    let warning = |Line { number, process }| {
+    let warning = |Line { number, process, .. }| {
         let cause = match process {
             Ok(process) if process.name != WEB || plan.command() == Some(&process.command) => return None,
             Ok(_) => "a flag replaces the `web` process".to_owned(),
@@ -49,9 +49,23 @@ pub(crate) fn name_unused_lines(tree: &FileTree, plan: &mut BuildPlan) {
     }
 }
 
+/// The refusal for a line that is meant as the `web` or `release` process and is ignored, unless a setting decides that.
+pub(crate) fn lost_line(tree: &FileTree, settings: &PlanSettings) -> Option<String> {
+    let lines = lines(tree).ok()?;
+    lines.iter().find_map(|Line { number, text, process }| {
+        let cause = process.as_ref().err()?;
+        let name = pattern!(r"(?i)^(web|release)(?:\s*:\s*|\s+)\S").captures(text)?[1].to_lowercase();
+        let is_decided = if name == WEB { settings.decides_command() } else { settings.decides_process(RELEASE) };
+        let is_repetition = lines.iter().any(|other| other.process.is_ok() && other.text == *text);
+        (!is_decided && !is_repetition)
+            .then(|| format!("line {number} of the Procfile would be ignored, because {cause}; correct or remove it"))
+    })
+}
+
 /// A line that is neither empty nor a comment.
 struct Line {
     number: usize,
+    text: String,
     /// The error continues "because ...".
     process: Result<DeclaredProcess, String>,
 }
@@ -61,7 +75,7 @@ fn lines(tree: &FileTree) -> Result<Vec<Line>, PlanRefusal> {
     let numbered = (1..).zip(text.split(['\n', '\r']).map(str::trim));
     let written = numbered.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let mut names = BTreeSet::new();
-    Ok(written.map(|(number, line)| Line { number, process: parse(line, &mut names) }).collect())
+    Ok(written.map(|(number, line)| Line { number, text: line.to_owned(), process: parse(line, &mut names) }).collect())
 }
 
 fn parse(line: &str, earlier_names: &mut BTreeSet<String>) -> Result<DeclaredProcess, String> {

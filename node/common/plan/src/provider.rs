@@ -2,7 +2,7 @@
 
 use protocol::app::Form;
 
-use crate::{BuildNeed, BuildPlan, FileTree, PlanRefusal, PlanSettings};
+use crate::{BuildNeed, BuildPlan, FileTree, PlanRefusal, PlanSettings, model::DeclaredRuntime};
 
 /// A plan that has only its app, its reasons and its needed files, if the provider recognizes the project.
 pub(crate) type Detection = Result<Option<BuildPlan>, PlanRefusal>;
@@ -83,6 +83,11 @@ pub(crate) trait ActionProvider: Sync {
     fn need(&self, tree: &FileTree, settings: &PlanSettings) -> BuildNeed;
 
     fn plan(&self, tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal>;
+
+    /// The version of the interpreter that the project asks for. Its kind decides all the same.
+    fn declared_runtime(&self, _tree: &FileTree) -> Option<DeclaredRuntime> {
+        None
+    }
 
     /// The installation that an archive needs before its first start, if it was stored without a build.
     fn missing_at_start(&self, _tree: &FileTree, _settings: &PlanSettings) -> Option<BuildPlan> {

@@ -1,14 +1,17 @@
 //! A project's own description of its production setup: the Dockerfile, its start scripts and the Compose files.
 //!
 //! `location` finds the Dockerfile, and `dockerfile` evaluates it into a [`Recipe`]. `start` follows its command into
-//! the project's scripts, and `settlement` lets that command decide what detection leaves open.
+//! the project's scripts, and `settlement` lets that command decide what detection leaves open. `data_loss` and
+//! `omissions` find what an app would lose of that setup, and of the files for other platforms.
 
 mod compose;
+mod data_loss;
 mod dockerfile;
 mod dockerignore;
 mod implied_volumes;
 mod instructions;
 mod location;
+mod omissions;
 mod script;
 mod settlement;
 mod start;
@@ -20,8 +23,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::{
     compose::{ComposeService, own_services},
+    data_loss::DataSigns,
     dockerignore::{CopiedSources, DockerIgnore},
     location::{Location, find_dockerfile, locate},
+    omissions::{Cure, Declarations, Omission},
     script::{commands, invocation},
     start::StartCommand,
     volumes::{is_data_loss, volume_warning},

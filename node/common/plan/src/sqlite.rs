@@ -1,14 +1,20 @@
-//! The warning that an SQLite database is temporary, and the variables that make it untrue.
+//! Whether an app keeps data in SQLite, which is temporary, or its variables select a database server.
+
+mod writes;
 
 use std::collections::BTreeMap;
 
 #[doc(hidden)]
 pub use crate::sessions::STICKY_FOR_FILES;
-use crate::{FileTree, recipe};
+use crate::{BuildPlan, FileTree, paths::has_extension, providers, recipe};
 
 const CONSEQUENCE: &str = "but an app's files are temporary: each container has its own SQLite database, and loses it \
     when it stops; keep data in a database server such as PostgreSQL, or in Whisp's state store";
-const EXTENSIONS: [&str; 7] = ["py", "js", "mjs", "cjs", "ts", "go", "rs"];
+const EXTENSIONS: [&str; 12] = ["py", "js", "mjs", "cjs", "jsx", "ts", "mts", "tsx", "go", "rs", "java", "kt"];
+/// Each part of a Java package's name is a directory.
+const DEPTH: usize = 12;
+const NOT_SEARCHED: [&str; 11] =
+    ["test", "tests", "examples", "docs", "dist", "build", "target", "public", "static", "vendor", "site-packages"];
 
 /// An app's variables. The value of a secret is unknown.
 pub type Variables = BTreeMap<String, Option<String>>;
@@ -22,18 +28,36 @@ pub(crate) fn warning(sign: &str) -> String {
 pub fn remove_false_warning(tree: &FileTree, variables: &Variables, warnings: &mut Vec<String>) {
     if warnings.iter().any(|warning| warning.ends_with(CONSEQUENCE)) && uses_server(tree, variables) {
         warnings.retain(|warning| !warning.ends_with(CONSEQUENCE));
-        warnings.retain(|warning| !(recipe::is_data_loss(warning) && recipe::has_only_sqlite_volumes(tree)));
+        warnings.retain(|warning| !(recipe::is_data_loss(warning) && recipe::has_only_sqlite_volumes(tree, None, &[])));
     }
 }
 
-fn uses_server(tree: &FileTree, variables: &Variables) -> bool {
+/// Why the app seems to write an SQLite file, as a clause such as "app.py imports sqlite3".
+pub(crate) fn sign_of_writes(tree: &FileTree, plan: &BuildPlan, variables: &Variables) -> Option<String> {
+    let sign = match providers::named(&plan.language) {
+        Some(provider) => provider.sqlite_sign(tree),
+        // The plan of an image does not know its language.
+        None => providers::APPS.iter().find_map(|provider| provider.sqlite_sign(tree)),
+    };
+    sign.filter(|_| !uses_server(tree, variables) && writes::writes_file(&sources(tree), plan))
+}
+
+fn sources(tree: &FileTree) -> Vec<(String, String)> {
+    let is_test = |path: &str| pattern!(r"_test\.go$|\.(?:test|spec)\.\w+$|(?:^|/)tests\.py$").is_match(path);
+    let paths = tree.find(DEPTH, &NOT_SEARCHED, |path| has_extension(path, &EXTENSIONS) && !is_test(path));
+    paths.into_iter().filter_map(|path| Some((path.clone(), tree.read(&path)?))).collect()
+}
+
+pub(crate) fn uses_server(tree: &FileTree, variables: &Variables) -> bool {
     if variables.iter().any(|(name, value)| selects_sqlite(name, value.as_deref().unwrap_or_default())) {
         return false;
     }
-    let sources = tree.sources(&EXTENSIONS);
+    let sources = sources(tree);
     let has = |sign: &regex::Regex| sources.iter().any(|(_, text)| sign.is_match(text));
     let is_read = |name: &str| {
-        let is_read_by_library = name == "DATABASE_URL" && has(pattern!(r"dj_database_url|\benv\.db|_heroku\b"));
+        let is_read_by_library = name == "SPRING_DATASOURCE_URL"
+            || name == "DATABASE_URL"
+                && has(pattern!(r"dj_database_url|\benv\.(?:dj_)?db|_heroku\b|\bdatabase_url\s*:"));
         is_read_by_library || sources.iter().any(|(_, text)| text.contains(name))
     };
     // With such a variable, a host alone does not change the engine.
@@ -43,8 +67,8 @@ fn uses_server(tree: &FileTree, variables: &Variables) -> bool {
         Some("") => false,
         _ if pattern!(r"(?:DB_|DATABASE_|POSTGRES_|MYSQL_|PG)HOST$").is_match(name) => !has_engine_variable,
         _ if pattern!(r"(?:USER|NAME|PASS|PASSWORD|POSTGRES_DB)$").is_match(name) => false,
-        Some(value) => pattern!(r"(?i)^(?:[\w.]+\.)?(?:postg|pg\b|pgsql|mysql|mariadb|mssql)").is_match(value),
-        None => pattern!(r"(?:DB|DATABASE|POSTGRES|MYSQL)_(?:URL|URI|DSN)$").is_match(name),
+        Some(value) => pattern!(r"(?i)^(?:[\w.]+\.|jdbc:)?(?:postg|pg\b|pgsql|mysql|mariadb|mssql)").is_match(value),
+        None => pattern!(r"(?:DB|DATABASE|DATASOURCE|POSTGRES|MYSQL)_(?:URL|URI|DSN)$").is_match(name),
     };
     variables.iter().any(|(name, value)| selects_server(name, value.as_deref()) && is_read(name))
 }

@@ -50,13 +50,14 @@ impl VersionRange {
         (!numbers.is_empty()).then(|| Self::Npm(format!(">={}", numbers.join("."))))
     }
 
-    /// Whether the whole range is older than `series`, such as `20` or `3.11`.
-    pub fn ends_before(&self, series: &str) -> bool {
+    /// Whether the range has a version of `series`, such as `20` or `3.11`.
+    pub fn overlaps(&self, series: &str) -> bool {
         let text = self.to_string();
-        let first = components(&format!("{series}.0.0"));
-        let mut bounds = pattern!(r"[0-9]+(?:\.[0-9]+)*").find_iter(&text).map(|bound| components(bound.as_str()));
-        let is_open_ended = self.matches("999999");
-        !self.matches(series) && !is_open_ended && bounds.all(|bound| bound <= first)
+        // A range within the series has one of its own bounds, or the version after that.
+        let bounds = pattern!(r"[0-9]+(?:\.[0-9]+)*").find_iter(&text).map(|bound| bound.as_str());
+        let inner = bounds.filter(|bound| components(bound).starts_with(&components(series)));
+        let mut candidates = inner.chain([series]).flat_map(|version| [version.to_owned(), format!("{version}.999")]);
+        candidates.any(|version| self.matches(&version))
     }
 
     /// Only the leading numbers of `version` count, and missing ones are zero.
@@ -107,14 +108,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_ends_before_a_series_only_if_all_of_it_is_older() {
-        for text in ["18.x", "18.17.1", "<20", ">=16 <20.0.0", "^16 || ^18"] {
-            assert!(VersionRange::npm(text).unwrap().ends_before("20"), "{text}");
+    fn a_range_overlaps_a_series_if_it_has_any_of_its_versions() {
+        for text in ["18.x", "18.17.1", "<20", ">=16 <20.0.0", "^16 || ^22", ">20"] {
+            assert!(!VersionRange::npm(text).unwrap().overlaps("20"), "{text}");
         }
-        for text in ["*", ">=18", ">20", "20.5.1", "22", "^18 || ^22"] {
-            assert!(!VersionRange::npm(text).unwrap().ends_before("20"), "{text}");
+        for text in ["*", ">=18", "20.5.1", "~20.5", ">=20.9", "^18 || ^20.19"] {
+            assert!(VersionRange::npm(text).unwrap().overlaps("20"), "{text}");
         }
-        assert!(VersionRange::prefix("3.9.18").unwrap().ends_before("3.11"));
+        assert_eq!(["3.9", "3.11"].map(|it| VersionRange::prefix("3.9.18").unwrap().overlaps(it)), [true, false]);
     }
 
     #[test]

@@ -46,7 +46,10 @@ async fn django(bench: &Bench, node: Option<&Whisp>, rounds: u32, section: &mut 
     run(Command::new(environment.join("bin/pip")).arg("install").args(DJANGO_REQUIREMENTS.lines()))?;
     run(Command::new(environment.join("bin/django-admin")).args(["startproject", "shop"]).arg(&project))?;
     if let Some(node) = node {
-        run(node.client().args(["app", "deploy", "django", "--kind", &python.kind()]).arg(&project))?;
+        run(node
+            .client()
+            .args(["app", "deploy", "django", "--temporary-data", "--kind", &python.kind()])
+            .arg(&project))?;
     }
     let command = &|address: SocketAddr| {
         let mut command = clean_command(environment.join("bin/gunicorn"), &project);

@@ -9,7 +9,8 @@ fn the_dockerfile_chooses_the_server_and_the_rest_is_named() {
     user.write("shop/shop.js", server("named"));
     user.write("shop/docker/Dockerfile", "FROM base\nCOPY . .\nENV A=1\nVOLUME /saved\nCMD node shop.js\n");
 
-    let said = user.run(&["app", "deploy", "shop", "shop"]).stderr;
+    assert!(user.fails(1, &["app", "deploy", "shop", "shop"]).contains("a volume at /saved"));
+    let said = user.run(&["app", "deploy", "shop", "shop", "--temporary-data"]).stderr;
     assert!(said.contains("warning: DATA WILL BE LOST: the app expects a volume at /saved"), "{said}");
     assert!(said.contains("note: docker/Dockerfile sets `A=1`"), "{said}");
     assert!(said.contains("(`node shop.js`, sticky)"), "{said}");

@@ -147,7 +147,7 @@ fn django_gets_its_tables_and_its_static_files_but_never_publishes_its_source() 
         ("shop/shop/urls.py", urls),
         ("shop/styles/site.css", "a {}"),
     ];
-    assert!(site.deploy("shop", &files).contains("files are temporary"));
+    assert!(site.deploy_with("shop", &files, &["--temporary-data"]).contains("files are temporary"));
     assert_eq!([site.page("shop", "/"), site.page("shop", "/assets/site.css")], ["0", "a {}"]);
     assert_eq!(
         site.page("shop", "/bytecode"),

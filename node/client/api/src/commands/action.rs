@@ -3,6 +3,7 @@
 mod build;
 mod canary;
 mod check;
+mod declared_runtime;
 mod deployment;
 mod get;
 mod history;

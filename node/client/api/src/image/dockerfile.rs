@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use whisp_plan::{FileTree, recipe};
 
 use super::shown;
-use crate::{output, platform};
+use crate::{Error, output, platform};
 
 /// Its value is a [`DockerfileChoice`]. Only clients read it.
 pub const CHOICE_ANNOTATION: &str = "whisp-dockerfile";
@@ -95,6 +95,28 @@ impl fmt::Display for DockerBuild {
 }
 
 impl DockerfileChoice {
+    /// Whether the image depends on more than the Dockerfile.
+    pub(crate) fn has_options(&self) -> bool {
+        self.target.is_some() || !self.build_args.is_empty()
+    }
+
+    /// For a function's update, which names its build anew.
+    ///
+    /// # Errors
+    /// If it omits the stage or an argument of the `earlier` build.
+    pub(crate) fn check_repeats(&self, earlier: &Self) -> Result<(), Error> {
+        let stage = earlier.target.iter().filter(|_| self.target.is_none()).map(|stage| format!("--target {stage}"));
+        let arguments = earlier.build_args.iter().filter(|name| !self.build_args.contains(name));
+        let omitted: Vec<String> = stage.chain(arguments.map(|name| format!("--build-arg {name}=VALUE"))).collect();
+        if omitted.is_empty() {
+            return Ok(());
+        }
+        Err(Error::Failed(format!(
+            "the current version was built with {}; repeat that, or drop it with --del-annotation {CHOICE_ANNOTATION}",
+            output::clean(&omitted.join(" "))
+        )))
+    }
+
     /// A build of the same file in `folder`.
     pub(super) fn repeat(
         &self,

@@ -148,6 +148,9 @@ fn a_choice_applies_in_another_clone_and_stores_no_values() {
     assert_eq!(stored, json!({"file": "../web.docker", "target": "web", "buildArgs": ["TOKEN"]}));
 
     let choice: DockerfileChoice = serde_json::from_value(stored).unwrap();
+    assert!(choice.check_repeats(&choice).is_ok());
+    let omitted = DockerfileChoice::default().check_repeats(&choice).unwrap_err().to_string();
+    assert!(omitted.contains("--target web --build-arg TOKEN=VALUE;"), "{omitted}");
     let repeat = |flags: ImageFlags| flags.source(Some(&second.path().join("src")), Some(&choice));
     let source = repeat(ImageFlags { target: Some("web".to_owned()), ..with_token() }).unwrap().unwrap();
     let build: &DockerBuild = source.build().unwrap();

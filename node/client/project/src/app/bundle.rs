@@ -16,12 +16,13 @@ use whisp_client::{
 use whisp_plan::{
     BuildNeed, BuildPlan, FileTree, LocalBuild, PlanRefusal, PlanSettings,
     paths::{INDEX, has_extension, join, normalized},
-    recipe::is_data_loss,
+    recipe::{Declarations, Omission, is_data_loss},
     settings::NO_BUILD,
     shell, sqlite,
 };
 
 use super::{
+    completeness::TEMPORARY_DATA,
     describe, own_image,
     processes::{self, ProcessFlags},
     settings::Settings,
@@ -41,6 +42,8 @@ pub(crate) struct AppSource {
     pub own_image: Option<ImageSource>,
     pub settings: PlanSettings,
     pub process_flags: ProcessFlags,
+    /// Whether the owner accepts losing what the app keeps in files.
+    pub temporary_data: bool,
     /// Of the version that is replaced, if its settings are kept.
     pub previous_processes: AppProcesses,
     /// Of the app's variables.
@@ -53,6 +56,8 @@ pub(crate) struct AppSource {
 pub(crate) struct Bundle {
     pub source: AppSource,
     pub plan: BuildPlan,
+    /// The files that it was planned on.
+    pub tree: FileTree,
     /// The plan's.
     pub app: App,
     pub processes: AppProcesses,
@@ -61,6 +66,8 @@ pub(crate) struct Bundle {
     pub image: Option<String>,
     /// The large files of `image`, once it is uploaded.
     pub image_files: Option<Value>,
+    /// The volumes that `image` declares, once it is uploaded.
+    pub image_volumes: Vec<String>,
     /// A zip in base64.
     pub code: Option<String>,
     pub needs_build: bool,
@@ -77,6 +84,7 @@ pub(crate) struct Bundle {
     /// The refusal for a public app, if its files ask for a login.
     pub login: Option<String>,
     pub variable_files: VariableFiles,
+    pub omissions: Vec<Omission>,
     /// Whether the app's variables turn cgo off.
     pub is_cgo_declined: bool,
     pub warnings: Vec<String>,
@@ -95,6 +103,7 @@ impl AppSource {
             own_image: None,
             settings: settings.for_plan(build_secrets),
             process_flags: settings.processes.clone(),
+            temporary_data: settings.temporary_data,
             previous_processes: AppProcesses::default(),
             values,
             used_files: Vec::new(),
@@ -117,7 +126,12 @@ impl AppSource {
     ) -> Result<Bundle, String> {
         let folder = FileTree::folder(&self.path);
         if self.image.is_some() && self.settings.files.is_none() {
-            return Ok(Bundle::new(self, self.draft()?, &folder));
+            let mut bundle = Bundle::new(self, self.draft()?, &folder);
+            if self.is_from_path() {
+                let filter = source::filter::Filter::of(&self.path).map_err(|error| error.to_string())?;
+                bundle.find_omissions(&folder, &|name| filter.excludes_by_name(name));
+            }
+            return Ok(bundle);
         }
         if !self.path.is_dir() {
             return self.bundle_file();
@@ -151,6 +165,7 @@ impl AppSource {
         let regular_files = folder.only_files(bundle.files.iter().filter(|name| !self.path.join(name).is_symlink()));
         let filter = source::filter::Filter::of(&self.path).map_err(|error| error.to_string())?;
         let is_excluded = |name: &str| filter.excludes_by_name(name);
+        bundle.find_omissions(&folder, &is_excluded);
         bundle.warnings.extend(site_rules::check(&folder, &regular_files, &bundle.plan, is_excluded)?);
         if self.image.is_none() {
             bundle.variable_files = VariableFiles::of_app(&self.path, &bundle.plan, &bundle.files);
@@ -260,6 +275,7 @@ impl AppSource {
         let mut bundle = Bundle { code: Some(code.text), ..Bundle::new(self, plan, &tree) };
         let ignore_file = tree.read(source::IGNORE_FILE).unwrap_or_default();
         let is_excluded = |name: &str| ignore_file.lines().any(|line| line.trim() == name);
+        bundle.find_omissions(&tree, &is_excluded);
         bundle.warnings.extend(site_rules::check(&tree, &tree, &bundle.plan, is_excluded)?);
         bundle.login = site_rules::login_in_archive(&bundle.app, &tree);
         bundle.plan.static_files().map_or(Ok(()), |site| upload::check_archive(&tree, &site.dir))?;
@@ -298,7 +314,9 @@ impl Bundle {
             processes,
             kind,
             image,
+            tree: tree.clone(),
             image_files: None,
+            image_volumes: Vec::new(),
             code: None,
             needs_build,
             build: plan.build_command.clone().or_else(|| has_script.then(|| NO_BUILD.to_owned())),
@@ -308,10 +326,20 @@ impl Bundle {
             ignored: String::new(),
             login: None,
             variable_files: VariableFiles::default(),
+            omissions: Vec::new(),
             is_cgo_declined: false,
             warnings: plan.warnings.clone(),
             plan,
         }
+    }
+
+    fn find_omissions(&mut self, project: &FileTree, is_excluded: &dyn Fn(&str) -> bool) {
+        let declarations = Declarations { project, plan: &self.plan, settings: &self.source.settings, is_excluded };
+        self.omissions = match &self.source.image {
+            None => declarations.omissions(),
+            Some(_) if self.source.is_from_path() => declarations.omissions_of_image(),
+            Some(_) => Vec::new(),
+        };
     }
 
     /// Fails if `command` starts a file of the folder that the container could not run.
@@ -416,6 +444,7 @@ impl Bundle {
             (PROCESSES_ANNOTATION, processes),
             (CHOICE_ANNOTATION, dockerfile.map(|build| json!(build.choice))),
             (FILES_ANNOTATION, self.image_files.clone()),
+            (TEMPORARY_DATA, self.source.temporary_data.then_some(Value::Bool(true))),
         ];
         all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
@@ -423,7 +452,7 @@ impl Bundle {
     /// The annotations that this version must not inherit from an earlier one.
     pub fn absent_annotations(&self) -> Vec<&'static str> {
         let present = self.annotations();
-        [BUILD_ANNOTATION, PLAN_ANNOTATION, PROCESSES_ANNOTATION, CHOICE_ANNOTATION]
+        [BUILD_ANNOTATION, PLAN_ANNOTATION, PROCESSES_ANNOTATION, CHOICE_ANNOTATION, TEMPORARY_DATA]
             .into_iter()
             .filter(|key| !present.contains_key(*key))
             .collect()

@@ -25,7 +25,9 @@ use whisp_plan::PlanSettings;
 
 use super::{
     bundle::{AppSource, Bundle},
-    certificates, commit, describe,
+    certificates, commit,
+    completeness::Surroundings,
+    describe,
     environment::{self, Changes},
     hosts::{self, Hosts},
     ingress::{self, RedirectFlags},
@@ -127,6 +129,14 @@ struct Draft {
     omitted: Vec<VersionFlag>,
 }
 
+/// What a dry run learns from the host.
+struct Current {
+    host: Host,
+    stored: Option<Stored>,
+    /// The parameters of the app's package.
+    inherited: Vec<Parameter>,
+}
+
 fn weight(text: &str) -> Result<u8, &'static str> {
     let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
     percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
@@ -176,6 +186,9 @@ impl Arguments {
         let Draft { bundle, settings, omitted } = self.draft(&host, source, stored.as_ref())?;
         let bundle = bundle.with_variables(&all_variables);
         bundle.variable_files.check(&|name| all_variables.contains_key(name)).map_err(failed)?;
+        let has_schedule = stored.is_some() && bundle.has_stored_schedule(&host, &name)?;
+        let surroundings = Surroundings { variables: &all_variables, is_new: stored.is_none(), has_schedule };
+        bundle.check_complete(&surroundings).map_err(failed)?;
         stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
         if bundle.login.is_some() {
             let kept = stored.as_ref().map(|_| ingress::read(&host, &name)).transpose()?.unwrap_or_default();
@@ -189,6 +202,10 @@ impl Arguments {
         self.announce(&bundle, &variables)?;
         let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
         let bundle = self.upload_image(&host, bundle, annotations.get(FILES_ANNOTATION))?;
+        // Only the finished image shows the volumes of its base.
+        if !bundle.image_volumes.is_empty() {
+            bundle.check_complete(&surroundings).map_err(failed)?;
+        }
 
         let mut body = self.body(&bundle, &settings, secrets);
         let without_kind = stored.as_ref().filter(|_| settings.kind.is_none());
@@ -272,22 +289,38 @@ impl Arguments {
 
     fn preview(&self, variables: &Changes) -> Result<(), Error> {
         let source = |stored| self.source(self.build.build_secret.clone(), variables.values().collect(), stored);
-        let bundle = match self.current_version()? {
-            Some((host, stored)) => {
-                let findings = dependents::find_for_app(&host, &stored, self.path())?;
+        let current = self.current_version()?;
+        let bundle = match &current {
+            Some(Current { host, stored: Some(stored), .. }) => {
+                let findings = dependents::find_for_app(host, stored, self.path())?;
                 if self.connection.json {
                     findings.all().iter().for_each(output::warning);
                 } else {
                     findings.show(self.force)?;
                 }
-                self.draft(&host, source(Some(&stored))?, Some(&stored))?.bundle
+                self.draft(host, source(Some(stored))?, Some(stored))?.bundle
             }
-            None => self.bundle(&source(None)?).map_err(failed)?,
+            _ => self.bundle(&source(None)?).map_err(failed)?,
         };
         bundle.check_access(self.access.unwrap_or(AppAccess::Public)).map_err(failed)?;
         bundle.source.own_image.iter().filter_map(ImageSource::build).try_for_each(DockerBuild::check_context)?;
-        let all_variables = variables.resulting(&[], self.secrets.added());
+        let stored = current.as_ref().and_then(|current| current.stored.as_ref());
+        let inherited = current.as_ref().map(|current| current.inherited.as_slice()).unwrap_or_default();
+        let annotations = stored.map(Stored::annotation_map).unwrap_or_default();
+        let mut secrets: Vec<String> = environment::secrets_in(&annotations).map(str::to_owned).collect();
+        secrets.extend_from_slice(self.secrets.added());
+        secrets.retain(|name| !self.secrets.removed().contains(name));
+        let all_variables = variables.resulting(stored.map_or(inherited, |stored| &stored.parameters), &secrets);
         let bundle = bundle.with_variables(&all_variables);
+        let has_schedule = match &current {
+            Some(Current { host, stored: Some(it), .. }) => bundle.has_stored_schedule(host, &it.relative_name())?,
+            _ => false,
+        };
+        match bundle.check_complete(&Surroundings { variables: &all_variables, is_new: stored.is_none(), has_schedule })
+        {
+            Err(cause) if current.is_none() => output::warning(format_args!("a new app would be refused: {cause}")),
+            checked => checked.map_err(failed)?,
+        }
         self.announce(&bundle, variables)?;
         if let Err(cause) = bundle.variable_files.check(&|name| all_variables.contains_key(name)) {
             output::warning(format_args!("the deployment stops unless the app has these variables already: {cause}"));
@@ -297,14 +330,14 @@ impl Arguments {
     }
 
     /// The app that a dry run would replace. A dry run also works without a host.
-    fn current_version(&self) -> Result<Option<(Host, Stored)>, Error> {
+    fn current_version(&self) -> Result<Option<Current>, Error> {
         if !self.omission.keep_flags && self.connection.client().is_err() {
             return Ok(None);
         }
         let read = || -> Result<_, Error> {
             let host = Host::open(&self.connection)?;
-            let stored = self.stored(&host, &own_name(&host, &self.name)?)?.0;
-            Ok(stored.map(|stored| (host, stored)))
+            let (stored, inherited) = self.stored(&host, &own_name(&host, &self.name)?)?;
+            Ok(Some(Current { host, stored, inherited }))
         };
         match read() {
             Err(error) if !self.omission.keep_flags => {

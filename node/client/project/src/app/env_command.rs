@@ -68,6 +68,8 @@ impl Command {
                 if variables.iter().any(|name| name.contains('=')) {
                     return Err(Error::Failed("name the variables without `=` and their values".to_owned()));
                 }
+                let (host, _, stored) = target.open()?;
+                super::database_variables::check_removal(&host, &stored, &variables)?;
                 warn_if_in_manifest(&target, variables.iter())?;
                 (target, EnvChange { unset: variables.into_iter().collect(), ..EnvChange::default() })
             }

@@ -66,6 +66,11 @@ pub(crate) fn secrets_in(annotations: &Map<String, Value>) -> impl Iterator<Item
     annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
+/// The value of a stored variable, unless it is encrypted.
+pub(crate) fn known_value(variable: &Parameter) -> Option<String> {
+    variable.json().as_str().filter(|_| variable.encryption.is_none()).map(str::to_owned)
+}
+
 impl Changes {
     pub fn sets_any(&self) -> bool {
         self.0.values().any(Option::is_some)
@@ -96,8 +101,7 @@ impl Changes {
 
     /// What the app has after these changes to its `stored` parameters, with its `secrets`.
     pub fn resulting(&self, stored: &[Parameter], secrets: &[String]) -> Variables {
-        let text = |it: &Parameter| it.json().as_str().filter(|_| it.encryption.is_none()).map(str::to_owned);
-        let kept = stored.iter().filter(|it| !self.0.contains_key(&it.key)).map(|it| (it.key.clone(), text(it)));
+        let kept = stored.iter().filter(|it| !self.0.contains_key(&it.key)).map(|it| (it.key.clone(), known_value(it)));
         let set = self.0.clone().into_iter().filter(|(_, value)| value.is_some());
         kept.chain(set).chain(secrets.iter().map(|name| (name.clone(), None))).collect()
     }

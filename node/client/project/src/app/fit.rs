@@ -56,6 +56,9 @@ impl Bundle {
         if let Some(flag) = self.source.process_flags.first_given() {
             return Err(format!("the setting {flag} {UNSUPPORTED}"));
         }
+        if self.processes.release.is_some() {
+            return Err(format!("the Procfile's `release` line {UNSUPPORTED}; --no-release deploys without it"));
+        }
         for DeclaredProcess { name, .. } in self.plan.processes.drain(..) {
             self.warnings.push(format!("the Procfile's `{name}` process is not run, because it {UNSUPPORTED}"));
         }
@@ -173,12 +176,14 @@ mod tests {
     #[test]
     fn an_older_host_is_sent_no_processes() {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("Procfile"), "web: sh -c a\nrelease: b").unwrap();
+        std::fs::write(folder.path().join("Procfile"), "web: sh -c a\nmail: b").unwrap();
         let mut source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new());
         let fit = |source: &AppSource| Arc::new(source.bundle().unwrap()).fit(&BuildSupport::default());
         let fitted = fit(&source).unwrap();
         assert!(!fitted.annotations().contains_key("whisp-processes"));
-        assert!(fitted.warnings.concat().contains("`release` process is not run"));
+        assert!(fitted.warnings.concat().contains("`mail` process is not run"));
+        std::fs::write(folder.path().join("Procfile"), "web: sh -c a\nrelease: b").unwrap();
+        assert!(fit(&source).err().unwrap().contains("--no-release"));
         source.process_flags.always_on = true;
         assert!(fit(&source).err().unwrap().contains("--always-on needs Whisp 0.4"));
     }

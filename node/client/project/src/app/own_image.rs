@@ -88,6 +88,7 @@ impl Bundle {
         // The base image may declare further volumes.
         let warning = self.source.own_image.as_ref().and_then(|source| volume_warning(source, &image.volumes));
         bundle.warnings.extend(warning.filter(|warning| !self.warnings.contains(warning)));
+        bundle.image_volumes = image.volumes;
         bundle
     }
 }

@@ -62,6 +62,9 @@ pub(crate) struct Settings {
     /// Do not run the project's own build, such as the `build` script of package.json
     #[arg(long, help_heading = HEADING)]
     pub no_build: bool,
+    /// Accept that the app's SQLite files and volumes are lost whenever a container stops
+    #[arg(long, help_heading = HEADING)]
+    pub temporary_data: bool,
     /// Only a manifest lists them.
     #[arg(skip)]
     pub programs: Vec<String>,
@@ -87,6 +90,7 @@ impl Settings {
             no_spa,
             build,
             no_build,
+            temporary_data: _,
             programs,
             processes,
         } = self.clone();

@@ -122,7 +122,16 @@ fn release_0_3_gets_what_its_own_client_sent() {
     assert_eq!(archive.read("requirements.txt").as_deref(), Some("flask\n"));
     assert_eq!(
         (flask.needs_build, flask.absent_annotations()),
-        (true, vec![BUILD_ANNOTATION, PLAN_ANNOTATION, protocol::app::processes::ANNOTATION, "whisp-dockerfile"])
+        (
+            true,
+            vec![
+                BUILD_ANNOTATION,
+                PLAN_ANNOTATION,
+                protocol::app::processes::ANNOTATION,
+                "whisp-dockerfile",
+                "whisp-temporary-data"
+            ]
+        )
     );
 
     let package = ("package.json", r#"{"scripts": {"build": "wrangler deploy --dry-run"}}"#);

@@ -21,12 +21,12 @@ pub(super) use self::{
     choice::OmissionFlags,
     recorded::{of_version, record},
 };
-use super::bundle::AppSource;
+use super::{bundle::AppSource, completeness::TEMPORARY_DATA};
 use crate::manifest::as_text;
 
 /// Every such flag of `whisp app deploy`. A test lists all others.
 #[rustfmt::skip]
-static TABLE: [Definition; 21] = [
+static TABLE: [Definition; 22] = [
     Definition::new("image", "image", &[OWN_IMAGE, "kind", "entry", "build"]),
     Definition::new("target", "target", &[NO_DOCKERFILE]),
     Definition::repeatable("build-arg", "buildArgs", &[NO_DOCKERFILE]),
@@ -48,6 +48,7 @@ static TABLE: [Definition; 21] = [
     Definition::new("no-release", "noRelease", &["release"]),
     Definition::repeatable("worker", "workers", &["no-worker"]),
     Definition::repeatable("no-worker", "noWorkers", &["worker"]),
+    Definition::new("temporary-data", TEMPORARY_DATA, &[]),
 ];
 
 /// Counts as given if the client uploads the new version's image.
@@ -58,7 +59,7 @@ const NO_DOCKERFILE: &str = "no Dockerfile";
 #[derive(PartialEq)]
 struct Definition {
     name: &'static str,
-    /// Its member in the JSON of `PlanSettings` or `DockerfileChoice`.
+    /// Its member in the JSON of `PlanSettings` or `DockerfileChoice`, or its annotation.
     member: &'static str,
     /// Whether it is given once for each worker or argument.
     is_repeatable: bool,
@@ -148,7 +149,10 @@ impl AppSource {
             Some(image) => json!(image.build().map(|build| &build.choice)),
             None => json!({ "image": self.image }),
         };
-        [from_members(&image), from_members(&json!(self.settings))].concat()
+        [image, json!(self.settings), json!({ TEMPORARY_DATA: self.temporary_data })]
+            .iter()
+            .flat_map(from_members)
+            .collect()
     }
 
     /// Those of the `previous` flags that are neither repeated nor replaced.
@@ -184,6 +188,7 @@ impl AppSource {
             match (flag.definition.name, &mut self.own_image) {
                 ("image", _) => self.image = Some(as_text(flag.value.clone())),
                 ("target", Some(ImageSource::Dockerfile(build))) => build.set_target(as_text(flag.value.clone())),
+                ("temporary-data", _) => self.temporary_data = true,
                 ("build-arg", _) => {
                     let all = flags.iter().filter(|it| it.definition == flag.definition);
                     let all: Vec<String> = all.map(|flag| format!("{flag}=VALUE")).collect();

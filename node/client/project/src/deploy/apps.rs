@@ -45,6 +45,7 @@ impl Planner<'_> {
         let Some(bundle) = self.fitted(entity, &support, previous, image) else {
             return Ok(None);
         };
+        self.check_complete(entity, &bundle, stored.as_ref())?;
         let mut entity = entity.clone();
         entity.set_bundle(Arc::clone(&bundle));
         let mut kept = KeptVariables::default();

@@ -69,7 +69,7 @@ pub struct DeployArguments {
     /// Store functions without first checking that they load
     #[arg(long)]
     no_check: bool,
-    /// Refuse an old runtime that the host lacks, instead of using its language's default
+    /// Refuse a runtime such as python:3 that the host lacks, instead of using its language's default
     #[arg(long)]
     strict: bool,
     #[command(flatten)]

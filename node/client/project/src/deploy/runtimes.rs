@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use protocol::entity::exec::CodeBody;
 use serde::Deserialize;
 use serde_json::Value;
+use whisp_client::platform;
+use whisp_plan::{FileTree, model::DeclaredRuntime};
 
 use super::{builds, plan::Planner};
 use crate::project::{Action, Spec};
@@ -93,8 +95,16 @@ fn is_source(code: &str) -> bool {
     !code.trim_start_matches('\u{feff}').starts_with("#!") && !CodeBody::new(code.to_owned()).binary
 }
 
+/// Why the function must not run on `resolved`, the default of its language. An app's plan applies its declaration.
+fn unmet_declaration(action: &Action, resolved: &str) -> Option<String> {
+    let folder =
+        action.source.as_ref().filter(|_| action.app.is_none() && resolved != action.kind && !platform::is_wsk())?;
+    DeclaredRuntime::of(&FileTree::folder(folder), &action.kind)?.check(resolved).err()
+}
+
 impl Planner<'_> {
     /// Reports each missing or replaced runtime once, at its first action. If `strict`, none is replaced.
+    /// Only `wskdeploy` replaces a runtime by another version than it names.
     pub(super) fn check_runtimes(&mut self, limits: &Value, strict: bool) {
         let mut by_kind: BTreeMap<&str, Vec<&Action>> = BTreeMap::new();
         for entity in &self.project.entities {
@@ -107,7 +117,9 @@ impl Planner<'_> {
         for (kind, actions) in by_kind {
             let (at, count) = (&actions[0].kind_at, actions.len());
             let used = if count == 1 { "1 action".to_owned() } else { format!("{count} actions") };
-            if let Some(successor) = self.runtimes.successor(kind).filter(|_| !strict) {
+            let may_replace =
+                |by: &&Runtime| !strict && (platform::is_wsk() || by.kind.starts_with(&format!("{kind}.")));
+            if let Some(successor) = self.runtimes.successor(kind).filter(may_replace) {
                 let message = format!(
                     "the host does not run `{kind}`, so `{}` is used for {used}; test the code, then write `{}:default`",
                     successor.kind,
@@ -140,6 +152,8 @@ impl Planner<'_> {
                 "the host cannot compile source code for `{kind}`; build it, and set `function` to the executable or \
                  to an archive that holds it as `exec`"
             )
+        } else if let Some(cause) = unmet_declaration(action, kind) {
+            format!("{cause}; name the version that it needs in `runtime`")
         } else {
             return;
         };

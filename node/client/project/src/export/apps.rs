@@ -22,7 +22,7 @@ use whisp_plan::{
 use super::{Exporter, values::set_build_inputs};
 use crate::{
     EntityKind, Error,
-    app::{hosts::Hosts, ingress, processes, scale, settings::check_variable, tags},
+    app::{completeness::TEMPORARY_DATA, hosts::Hosts, ingress, processes, scale, settings::check_variable, tags},
     host::{Parameter, Stored},
     manifest::{as_text, escape},
     project::{LIMITS, split_package},
@@ -59,6 +59,9 @@ impl Exporter<'_> {
         override_processes(&mut settings, exec, &processes);
         write_settings(&mut entry, settings);
         write_lifecycle(&mut entry, &processes);
+        if annotations.contains_key(TEMPORARY_DATA) {
+            entry.set("temporary-data", true);
+        }
         set_build_inputs(&mut entry, &stored);
         if !processes.workers.is_empty()
             && let Some(command) = scale::command_for_copy(self.host, name)?
@@ -101,6 +104,7 @@ impl Exporter<'_> {
             | ACCESS_ANNOTATION
             | BUILD_ANNOTATION
             | PROCESSES_ANNOTATION
+            | TEMPORARY_DATA
             | whisp_cron::DeclaredSchedules::ANNOTATION => false,
             key => key != PROVIDE_API_KEY || annotation.json() != Value::Bool(false),
         });

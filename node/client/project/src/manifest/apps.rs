@@ -171,6 +171,7 @@ impl Reader<'_> {
             spa: spa.and_then(|spa| spa.map_or_else(|is_on| is_on.then(|| INDEX.to_owned()), Some)),
             no_build: build == Some(Err(false)),
             build: build.and_then(Result::ok),
+            temporary_data: self.flag(fields.get("temporary-data")),
             programs: self.programs(fields.get("programs")),
             processes: self.processes(fields),
         }
@@ -256,6 +257,9 @@ pub(crate) fn with_keys(message: &str) -> String {
         ("--image-archive", "`image-archive`"),
         ("--no-web", "`web: false`"),
         ("--no-build", "`build: false`"),
+        ("--no-release", "`release: false`"),
+        ("give it with --release", "give it as `release`"),
+        ("--temporary-data", "`temporary-data: true`"),
         ("--build-secret", "`build-secrets`"),
         ("--release or --worker", "`release` or `workers`"),
         ("setting --worker", "setting `workers`"),

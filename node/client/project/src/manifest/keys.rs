@@ -125,6 +125,7 @@ tables! {
         "static": Text, "A directory inside the app's folder whose files the nodes serve themselves.";
         "spa": Text, "The file that answers for pages that do not exist, `true` for `index.html`, or `false` for 404.";
         "build": Text, "The build command, or `false` to skip the build.";
+        "temporary-data": Boolean, "Accepts that the app's SQLite files and volumes are lost whenever a container stops.";
         "web": Boolean, "With `false`, the app runs no server, only workers and tasks.";
         "release": Text,
             "A command that runs once before a new version gets requests, or `false` to leave out the Procfile's.";

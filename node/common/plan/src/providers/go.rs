@@ -166,6 +166,7 @@ fn toolchain(
 ) -> Result<ToolchainNeed, PlanRefusal> {
     let declared = version_files::declared(tree, Tool::Go).or_else(|| version_files::single(tree, ".go-version"));
     let mut chosen = version_files::pinned(settings, declared, VersionRange::prefix, warnings)?;
+    let if_unmet = IfUnmet::of_compiler(chosen.as_ref());
     if let Some((least, file)) = &modules.version {
         let minimum = VersionRange::at_least(least).unwrap_or_default();
         chosen = Some(match chosen {
@@ -180,7 +181,7 @@ fn toolchain(
         });
     }
     let (range, reason) = chosen.unwrap_or((VersionRange::Any, "it compiles the program".to_owned()));
-    Ok(ToolchainNeed { tool: Tool::Go, range, at_runtime: false, if_unmet: IfUnmet::Warn, reason })
+    Ok(ToolchainNeed { tool: Tool::Go, range, at_runtime: false, if_unmet, reason })
 }
 
 /// Fills Go's caches, so that a later build compiles only the project's own packages.

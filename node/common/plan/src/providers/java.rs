@@ -115,9 +115,10 @@ impl Provider for Java {
         }
         let parse = |text: &str| Some(VersionRange::Prefix(feature_release(text)?.to_string()));
         let pinned = version_files::pinned(settings, declared_version(tree), parse, &mut plan.warnings)?;
+        let if_unmet = IfUnmet::of_compiler(pinned.as_ref());
         let (range, reason) = pinned.or(release).unwrap_or((VersionRange::Any, "it runs the app".to_owned()));
         // A command that names a JVM of the host needs no other.
-        let if_unmet = if shell::program(&command).starts_with('/') { IfUnmet::Skip } else { IfUnmet::Warn };
+        let if_unmet = if shell::program(&command).starts_with('/') { IfUnmet::Skip } else { if_unmet };
         let at_runtime = plan.form() == Some(Form::Server);
         plan.toolchains.push(ToolchainNeed { tool: Tool::Java, range, at_runtime, if_unmet, reason });
         Ok(())

@@ -29,7 +29,7 @@ mod targets;
 mod tests;
 mod typescript;
 mod variable_files;
-mod wrangler;
+pub(crate) mod wrangler;
 
 use protocol::app::Form;
 
@@ -106,6 +106,8 @@ impl Provider for JavaScript {
     fn add_front_end(&self, tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan) -> Result<(), PlanRefusal> {
         if let Err(refusal) = front_end::add(tree, settings, plan) {
             plan.warnings.push(format!("the front end is not built, because {refusal}"));
+            plan.deviations
+                .push(format!("the front end cannot be built: {refusal}; --no-build deploys its files as they are"));
         }
         Ok(())
     }

@@ -33,6 +33,7 @@ use protocol::{app::Form, toolchain::Tool};
 use self::{dependencies::Dependencies, project::Project};
 use crate::{
     BuildNeed, BuildPlan, BuildStep, FileTree, FunctionLayout, PlanRefusal, PlanSettings,
+    model::DeclaredRuntime,
     paths::has_extension,
     provider::{ActionProvider, Detection, Provider},
     shell,
@@ -135,6 +136,10 @@ impl ActionProvider for Python {
         Ok(plan)
     }
 
+    fn declared_runtime(&self, tree: &FileTree) -> Option<DeclaredRuntime> {
+        interpreter::declared(&Project::of_action(tree).ok()?)
+    }
+
     /// As in OpenWhisk, only a requirements.txt counts.
     fn missing_at_start(&self, tree: &FileTree, settings: &PlanSettings) -> Option<BuildPlan> {
         let (project, mut plan) = (Project::unread_action(tree), BuildPlan::action(NAME));
@@ -175,7 +180,8 @@ fn plan_environment(
     let mut dependencies = Dependencies::read(project)?;
     plan.warnings.extend(project.warning.clone());
     plan.warnings.append(&mut dependencies.warnings);
-    plan.toolchains.push(interpreter::choose(project, &dependencies, settings, &mut plan.warnings));
+    let interpreter = interpreter::choose(project, &dependencies, settings, plan);
+    plan.toolchains.push(interpreter);
     environment::fill(project, &dependencies, settings, plan);
     Ok(dependencies)
 }

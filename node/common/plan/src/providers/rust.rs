@@ -244,6 +244,7 @@ fn toolchain(
     }
     let declared = declared.or_else(|| version_files::declared(tree, Tool::Rust));
     let pinned = version_files::pinned(settings, declared, VersionRange::prefix, warnings)?;
+    let if_unmet = IfUnmet::of_compiler(pinned.as_ref());
     let tables = packages.iter().flat_map(|it| [&it.manifest["package"], &it.manifest["workspace"]["package"]]);
     let minimums = tables.filter_map(|table| {
         let edition = EDITIONS.into_iter().find(|(edition, _)| table["edition"] == *edition);
@@ -252,7 +253,7 @@ fn toolchain(
     let least = minimums.max_by_key(|version| components(version));
     let least = least.and_then(|least| Some((VersionRange::at_least(least)?, format!("{MANIFEST} needs {least}"))));
     let (range, reason) = pinned.or(least).unwrap_or((VersionRange::Any, "it compiles the program".to_owned()));
-    Ok(ToolchainNeed { tool: Tool::Rust, range, at_runtime: false, if_unmet: IfUnmet::Warn, reason })
+    Ok(ToolchainNeed { tool: Tool::Rust, range, at_runtime: false, if_unmet, reason })
 }
 
 /// Cargo cannot build only the dependencies, so the installation builds the project with empty crates.

@@ -40,16 +40,36 @@ fn image(command: &str) -> Option<&str> {
     None
 }
 
-/// The warning of a source file that stores uploads, or opens a database other than SQLite, on the disk.
-pub(super) fn source_warning(tree: &FileTree) -> Option<String> {
-    let stores_files = pattern!(
-        r#"(?x)\bmodels\.(?:File|Image)Field\( | \bUPLOAD_FOLDER\b | \bdiskStorage\( | \bmulter\(\{\s*dest\b
-        | \bSaveUploadedFile\( | \bmove_uploaded_file\(
-        | (?:require\(|from\x20)["'](?:nedb|lowdb|level|lokijs)["'/] | \bTinyDB\( | \b(?:b?bolt|badger|leveldb)\.Open"#
+/// The clause that names a source file which certainly keeps data on the disk: in a database other than SQLite, or in
+/// a Django model's files.
+pub(super) fn kept_files(tree: &FileTree) -> Option<String> {
+    let database = pattern!(
+        r#"(?:require\(|from )["'](?:nedb|lowdb|level|lokijs)["'/]|\bTinyDB\(|\b(?:b?bolt|badger|leveldb)\.Open"#
     );
-    let (path, _) = tree.sources(&EXTENSIONS).into_iter().find(|(_, text)| stores_files.is_match(text))?;
+    let in_memory = pattern!(r"MemoryStorage|\bMemory(?:Sync)?\b|[iI]nMemory");
+    let remote_storage = pattern!(r"storages\.backends|cloudinary|minio_storage|django_s3");
+    let sources = tree.sources(&EXTENSIONS);
+    let has_remote_storage = sources.iter().any(|(_, text)| remote_storage.is_match(text));
+    sources.iter().find_map(|(path, text)| {
+        if database.is_match(text) && !in_memory.is_match(text) {
+            return Some(format!("{path} opens a database in files"));
+        }
+        let has_field = pattern!(r"(?m)^[^#\n]*\bmodels\.(?:File|Image)Field\(").is_match(text);
+        (has_field && !has_remote_storage).then(|| format!("{path} stores uploads in files"))
+    })
+}
+
+/// The warning of [`kept_files`], or of a source file that writes uploads to the disk, perhaps only to process them.
+pub(super) fn source_warning(tree: &FileTree) -> Option<String> {
+    let writes_uploads = pattern!(
+        r"\bUPLOAD_FOLDER\b|\bdiskStorage\(|\bmulter\(\{\s*dest\b|\bSaveUploadedFile\(|\bmove_uploaded_file\("
+    );
+    let sign = kept_files(tree).or_else(|| {
+        let (path, _) = tree.sources(&EXTENSIONS).into_iter().find(|(_, text)| writes_uploads.is_match(text))?;
+        Some(format!("{path} stores uploads in files"))
+    })?;
     Some(format!(
-        "{path} stores uploads or data in files. Unless the app is configured for an object store or a database \
+        "{sign}. Unless the app is configured for an object store or a database \
          server, they will be lost: each container has its own files, and loses them when it stops"
     ))
 }

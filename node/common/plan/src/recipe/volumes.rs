@@ -22,18 +22,22 @@ const SOURCE_EXTENSIONS: [&str; 13] =
 /// The warning of the volumes in `image_volumes`, the Dockerfile `file` or else the project's, Compose, fly.toml and
 /// the README.
 pub fn volume_warning(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> Option<String> {
-    let volumes = declared(tree, file, image_volumes);
-    if volumes.is_empty() {
+    let Some(expectation) = expected_volumes(tree, file, image_volumes) else {
         return unread_volumes(tree).or_else(|| implied_volumes::source_warning(tree));
-    }
+    };
+    Some(format!(
+        "{DATA_LOSS}: {expectation}, but Whisp has no volumes. Each container has its own files, and loses them when \
+         it is idle, restarted or redeployed; keep data in a database server or an object store"
+    ))
+}
+
+/// The clause that names those volumes.
+pub(super) fn expected_volumes(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> Option<String> {
+    let volumes = declared(tree, file, image_volumes);
     let mut named: Vec<String> =
         volumes.iter().take(MAX_NAMED).map(|(path, origin)| format!("{path} ({origin})")).collect();
     named.extend((volumes.len() > MAX_NAMED).then(|| format!("and {} more", volumes.len() - MAX_NAMED)));
-    Some(format!(
-        "{DATA_LOSS}: the app expects a volume at {}, but Whisp has no volumes. Each container has its own files, and \
-         loses them when it is idle, restarted or redeployed; keep data in a database server or an object store",
-        named.join(", ")
-    ))
+    (!named.is_empty()).then(|| format!("the app expects a volume at {}", named.join(", ")))
 }
 
 /// The paths of the volumes, each with the place that declares it.
@@ -63,7 +67,7 @@ fn declared(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> BT
 }
 
 /// Whether the project puts an SQLite database into each of its volumes, and shows no sign of storing other files.
-pub(crate) fn has_only_sqlite_volumes(tree: &FileTree) -> bool {
+pub(crate) fn has_only_sqlite_volumes(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> bool {
     let recipes = compose::files(tree).into_iter().chain(locate(tree).map(|location| location.file));
     let mut texts: Vec<String> = recipes.filter_map(|file| tree.read(&file)).collect();
     texts.extend(tree.sources(&SOURCE_EXTENSIONS).into_iter().map(|(_, text)| text));
@@ -71,7 +75,7 @@ pub(crate) fn has_only_sqlite_volumes(tree: &FileTree) -> bool {
     let found = texts.iter().flat_map(|text| database.captures_iter(text));
     let directories: Vec<String> = found.map(|path| path[1].to_owned()).collect();
     let has_database = |path: &String| directories.iter().any(|directory| directory == file_name(path));
-    declared(tree, None, &[]).keys().all(has_database) && implied_volumes::source_warning(tree).is_none()
+    declared(tree, file, image_volumes).keys().all(has_database) && implied_volumes::source_warning(tree).is_none()
 }
 
 /// Whether the mount belongs to a database's container, whatever that is called.
@@ -91,11 +95,11 @@ fn unread_volumes(tree: &FileTree) -> Option<String> {
     Some(format!("{cause}; if it gives the app a volume, those files will be lost, because Whisp has no volumes"))
 }
 
-/// Whether the volume holds what a build, the system or a cache provides again.
+/// Whether the volume holds logs, or what a build, the system or a cache provides again.
 fn is_disposable(path: &str) -> bool {
     let disposable = pattern!(
-        r"(?x)^/(?:tmp|run|dev|sys|proc|go|var/(?:run|tmp|cache)|etc/(?:localtime|timezone|ssl))(?:/|$)
-        |/(?:node_modules|vendor|bundle|target|dist|static|staticfiles|tmp|\.?venv|\.?cache|\.next|\.nuxt|\.m2)/?$"
+        r"(?x)^/(?:tmp|run|dev|sys|proc|go|var/(?:run|tmp|cache|log)|etc/(?:localtime|timezone|ssl))(?:/|$)
+        |/(?:node_modules|vendor|bundle|target|dist|static|staticfiles|tmp|logs?|\.?venv|\.?cache|\.next|\.nuxt|\.m2)/?$"
     );
     disposable.is_match(path)
 }

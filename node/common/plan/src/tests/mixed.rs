@@ -21,7 +21,10 @@ fn a_front_end_in_any_folder_is_built_or_named() {
         assert_eq!(plan.warnings.concat().contains("--static website/dist"), !is_built, "{source}");
     }
     let two = [MODULE, ("main.go", "package main"), ("web/package.json", BUILT), ("ui/package.json", BUILT)];
-    assert!(planned(&two, json!({})).warnings.concat().contains("script in ui does not run"));
+    let plan = planned(&two, json!({}));
+    assert_eq!((steps(&plan).matches("npm run build").count(), plan.toolchains.len()), (2, 2));
+    let at_odds = [&two[..], &[("web/.nvmrc", "20"), ("ui/.nvmrc", "22")]].concat();
+    assert!(planned(&at_odds, json!({})).deviations[0].contains("different versions"));
 }
 
 #[test]

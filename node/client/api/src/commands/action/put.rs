@@ -20,7 +20,7 @@ use crate::{
         update::{self, Removals, Stored},
         values::{Annotations, Assignments, Pair, Parameters, Values, as_annotations, check_settings, pairs, raw},
     },
-    image::{FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
+    image::{CHOICE_ANNOTATION, DockerfileChoice, FILES_ANNOTATION, ImageFlags, ImageSource, UNBUILT_IMAGE},
     output, platform, secrets,
     source::{self, Code, NATIVE_IMAGE, project, variable_files::VariableFiles},
 };
@@ -211,6 +211,17 @@ impl Put {
         removals.check(&target, &definition)?;
         removal::check_build_secrets(&self.build, stored.annotation(PLAN_ANNOTATION).as_ref())?;
         if let Some((source, exec)) = own_image.zip(definition.exec.as_mut()) {
+            let choice = source.build().map(|build| &build.choice);
+            let is_dropped = definition.del_annotations.iter().any(|key| key == CHOICE_ANNOTATION);
+            let earlier = stored.annotation::<DockerfileChoice>(CHOICE_ANNOTATION).filter(|_| !is_dropped);
+            choice.zip(earlier.as_ref()).map_or(Ok(()), |(choice, earlier)| choice.check_repeats(earlier))?;
+            match choice.filter(|choice| choice.has_options()) {
+                Some(choice) => {
+                    definition.del_annotations.retain(|key| key != CHOICE_ANNOTATION);
+                    annotations.insert(CHOICE_ANNOTATION.to_owned(), raw(serde_json::json!(choice)));
+                }
+                None => definition.del_annotations.extend(earlier.map(|_| CHOICE_ANNOTATION.to_owned())),
+            }
             let previous = stored.annotation(FILES_ANNOTATION);
             let image = source.upload(&target.client, previous.as_ref(), self.build.no_cache)?;
             exec.image = Some(image.name);
@@ -397,6 +408,7 @@ impl Put {
         if let Some(advice) = path.filter(|_| kind.starts_with("python")).and_then(source::advice::python_entry) {
             output::warning(advice);
         }
+        path.map_or(Ok(()), |path| super::declared_runtime::check(&target.client, path, kind))?;
         let code = code.map(|code| code.text);
         Ok(Exec { kind: kind.to_owned(), code, image, main: self.main.clone(), ..Exec::default() })
     }

@@ -11,7 +11,7 @@ use whisp_plan::{FileTree, PlanSettings};
 
 use super::{VersionFlag, from_members, inferred};
 use crate::{
-    app::bundle::AppSource,
+    app::{bundle::AppSource, completeness::TEMPORARY_DATA},
     host::{Host, Stored},
     marker,
 };
@@ -53,5 +53,6 @@ pub(super) fn read(
         Some(settings) => from_members(settings),
         None => inferred::flags(stored, &FileTree::folder(&source.path), download)?,
     };
-    Ok([from_members(&image), settings].concat())
+    let acceptance = json!({ TEMPORARY_DATA: annotations.get(TEMPORARY_DATA) });
+    Ok([from_members(&image), settings, from_members(&acceptance)].concat())
 }

@@ -14,7 +14,7 @@ const KEPT_BY_THE_APP: &str = "always-on no-always-on close-streams no-close-str
     task-memory worker-memory dockerfile no-dockerfile image-archive env env-file unset-env secret unset-secret \
     build-secret unset-build-secret host domain no-host access https-redirect no-https-redirect memory timeout \
     concurrency instances min-warm tag no-tags";
-const FOR_ONE_COMMAND: &str = "canary commit dry-run no-cache keep-flags drop-flags unset-flag";
+const FOR_ONE_COMMAND: &str = "canary commit dry-run force no-cache keep-flags drop-flags unset-flag";
 const SERVER: &str = "require('http').createServer().listen(process.env.PORT)";
 
 fn source(folder: &Path, flags: &str) -> AppSource {
@@ -54,7 +54,7 @@ fn every_flag_is_shown_and_kept_as_it_was_typed() {
             "spa" => ("", "=app.html"),
             "worker" => ("", " mail='a $B'"),
             "no-worker" => ("", " mail"),
-            _ if *name == "sticky" || name.starts_with("no-") => ("", ""),
+            _ if ["sticky", "temporary-data"].contains(name) || name.starts_with("no-") => ("", ""),
             _ => ("", " 'a $B'"),
         };
         let flag = format!("--{name}{value}");
@@ -107,6 +107,7 @@ fn the_flags_of_a_version_without_a_record_are_inferred() {
         "--release c --worker clock=d",
         "--no-release --no-worker mail",
         "--build make",
+        "--temporary-data",
         "--image a/b --port 8081",
     ] {
         assert_eq!(inferred(server.path(), flags, server.path()), flags);

@@ -32,9 +32,12 @@ pub(super) fn adapt(project: &mut Project) {
             hosts.retain(|host| !host.contains('.'));
             hosts.extend(hosts.is_empty().then(|| default_label(&entity.name)));
         }
-        // It gets the variables of `.env`, and a warning for any other file.
-        if let Some(bundle) = &mut app.bundle {
-            Arc::make_mut(bundle).variable_files = VariableFiles::default();
+        if let Some(bundle) = app.bundle.as_mut().map(Arc::make_mut) {
+            // It gets the variables of `.env`, and a warning for any other file.
+            bundle.variable_files = VariableFiles::default();
+            // Nobody relies on this copy of the app, so the plan's warnings suffice.
+            bundle.omissions.clear();
+            bundle.source.temporary_data = true;
         }
         app.ingress.https_redirect = None;
         if app.ingress.access == Some(AppAccess::Team) {

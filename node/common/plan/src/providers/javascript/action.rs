@@ -15,8 +15,8 @@ use super::{
     typescript::CompiledEntry,
 };
 use crate::{
-    BuildNeed, BuildPlan, BuildStep, FileTree, FunctionLayout, PlanRefusal, PlanSettings, paths::has_extension,
-    provider::ActionProvider,
+    BuildNeed, BuildPlan, BuildStep, FileTree, FunctionLayout, PlanRefusal, PlanSettings, model::DeclaredRuntime,
+    paths::has_extension, provider::ActionProvider,
 };
 
 const TOP_FILES: [&str; 7] =
@@ -48,6 +48,10 @@ impl ActionProvider for JavaScript {
             None if fetches_member(&tree.subtree(&installation_dir(tree))) => BuildNeed::Compilation,
             None => BuildNeed::Dependencies,
         }
+    }
+
+    fn declared_runtime(&self, tree: &FileTree) -> Option<DeclaredRuntime> {
+        node_version::declared(&Project::read(tree).ok()?)
     }
 
     fn plan(&self, tree: &FileTree, settings: &PlanSettings) -> Result<BuildPlan, PlanRefusal> {

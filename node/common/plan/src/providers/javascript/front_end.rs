@@ -11,7 +11,7 @@ use super::{
     steps::{self, TOOLS_DIR},
 };
 use crate::{
-    BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation,
+    BuildPlan, BuildStep, FileTree, PlanRefusal, PlanSettings, StepOperation, ToolchainNeed, VersionRange,
     paths::{file_name, join, normalized, parent},
     shell,
 };
@@ -23,7 +23,7 @@ const NOT_SEARCHED: [&str; 11] =
     ["doc", "docs", "e2e", "example", "examples", "public", "static", "test", "testdata", "tests", "vendor"];
 const APP_EXTENSIONS: [&str; 3] = ["py", "go", "rs"];
 
-/// Builds the first front end, and names the other packages that have a build.
+/// Builds the front ends that the app uses, and names the other packages that have a build.
 pub(super) fn add(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan) -> Result<(), PlanRefusal> {
     if settings.no_build || settings.is_derived {
         return Ok(());
@@ -37,18 +37,24 @@ pub(super) fn add(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan
     dirs.sort_by_cached_key(|dir| settings.build.is_none() && !has_build(tree, dir));
     let mut built = Vec::new();
     for dir in dirs.iter().filter(|dir| host.uses(dir)) {
+        if built.contains(dir) {
+            continue;
+        }
         let project = Project::read(&tree.subtree(dir))?;
         let Some(mut part) = plan_part(&project, &host)? else { continue };
         if settings.for_old_nodes {
             refuse!("that needs feature level 4");
         }
         steps::move_into(dir, &mut part);
-        plan.toolchains.extend(part.toolchains);
+        part.toolchains.into_iter().try_for_each(|need| add_toolchain(plan, need))?;
         plan.build.extend(part.build);
         plan.path.extend(part.path);
         plan.warnings.extend(part.warnings);
         built.extend(reached_directories(&project, settings).iter().map(|inner| join(dir, inner)));
-        break;
+        // That command builds all parts.
+        if settings.build.is_some() {
+            break;
+        }
     }
     dirs.retain(|dir| settings.build.is_none() && !built.contains(dir) && has_build(tree, dir));
     if let Some(first) = dirs.first() {
@@ -57,6 +63,24 @@ pub(super) fn add(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan
             false => "if the app needs it, give a command for all parts with --build".to_owned(),
         };
         plan.warnings.push(format!("the `build` script in {} does not run; {next_step}", dirs.join(", ")));
+    }
+    Ok(())
+}
+
+/// A build has one version of each tool.
+fn add_toolchain(plan: &mut BuildPlan, need: ToolchainNeed) -> Result<(), PlanRefusal> {
+    let Some(earlier) = plan.toolchains.iter_mut().find(|earlier| earlier.tool == need.tool) else {
+        plan.toolchains.push(need);
+        return Ok(());
+    };
+    if earlier.range == VersionRange::Any {
+        *earlier = need;
+    } else if need.range != VersionRange::Any && need.range != earlier.range {
+        let both = format!("{}, and {}", earlier.reason, need.reason);
+        let Some(range) = node_version::intersection(&earlier.range, &need.range) else {
+            refuse!("the front ends need different versions: {both}")
+        };
+        (earlier.range, earlier.reason) = (range, both);
     }
     Ok(())
 }

@@ -10,7 +10,10 @@ use super::{
     manager::ManagerKind,
     project::{Package, Project},
 };
-use crate::{BuildPlan, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange, frameworks, version_files};
+use crate::{
+    BuildPlan, IfUnmet, PlanRefusal, PlanSettings, ToolchainNeed, VersionRange, frameworks, model::DeclaredRuntime,
+    version_files,
+};
 
 pub(super) const NODE_FILES: [&str; 2] = [".nvmrc", ".node-version"];
 /// The names of the releases with long-term support, from version 4 in steps of two.
@@ -77,12 +80,19 @@ pub(super) fn add_node(project: &Project, settings: &PlanSettings, plan: &mut Bu
     let is_fixed = kind.is_some() || plan.app.is_none();
     let oldest =
         if matches!(plan.form(), Some(Form::Fetch | Form::Lambda)) { OLDEST_FOR_HANDLERS } else { OLDEST_FOR_SERVERS };
+    let at_runtime = plan.form() != Some(Form::Static);
     let supported = VersionRange::Npm(format!(">={oldest}"));
     for Requirement { reason, .. } in
         declared.extract_if(.., |found| !is_fixed && intersection(&found.range, &supported).is_none())
     {
         plan.warnings.push(format!("{reason}, but the oldest supported Node.js is {oldest}, so a current one is used"));
+        if at_runtime {
+            plan.deviations.push(format!(
+                "{reason}, but the oldest supported Node.js is {oldest}; correct it, or choose a version as in --kind nodejs:22"
+            ));
+        }
     }
+    let is_pinned = if kind.is_some() { plan.app.is_some() } else { !is_fixed && !declared.is_empty() };
     let mut chosen = match kind {
         Some(range) => Requirement { reason: format!("the kind is {LANGUAGE}:{range}"), range },
         None if is_fixed || declared.is_empty() => {
@@ -90,7 +100,7 @@ pub(super) fn add_node(project: &Project, settings: &PlanSettings, plan: &mut Bu
         }
         None => declared.remove(0),
     };
-    let declared_count = declared.len();
+    let (declared_count, asked) = (declared.len(), chosen.range.clone());
     for (index, other) in declared.into_iter().chain(implied(project, plan)).enumerate() {
         match intersection(&chosen.range, &other.range) {
             None => plan
@@ -101,9 +111,17 @@ pub(super) fn add_node(project: &Project, settings: &PlanSettings, plan: &mut Bu
         }
     }
     let Requirement { range, reason } = chosen;
-    let at_runtime = plan.form() != Some(Form::Static);
-    plan.toolchains.push(ToolchainNeed { tool: Tool::NodeJs, range, at_runtime, if_unmet: IfUnmet::Warn, reason });
+    // What packages add to an open range is only their authors' advice.
+    let is_binding = is_pinned && asked != VersionRange::Any && (range == asked || !asked.matches("999"));
+    let if_unmet = if is_binding && at_runtime { IfUnmet::SameSeries } else { IfUnmet::Warn };
+    plan.toolchains.push(ToolchainNeed { tool: Tool::NodeJs, range, at_runtime, if_unmet, reason });
     Ok(())
+}
+
+/// The version of Node.js that the project asks for.
+pub(super) fn declared(project: &Project) -> Option<DeclaredRuntime> {
+    let all = declarations(project, Tool::NodeJs, "node", &NODE_FILES, &mut Vec::new()).ok()?;
+    all.into_iter().next().map(|Requirement { range, reason }| DeclaredRuntime { range, reason })
 }
 
 /// Bun as a tool of the build.
@@ -118,7 +136,8 @@ pub(super) fn bun(project: &Project, warnings: &mut Vec<String>) -> Result<Toolc
     let declared = declarations(project, Tool::Bun, "bun", &[".bun-version"], warnings)?;
     let any = Requirement { range: VersionRange::Any, reason: "the project uses Bun".to_owned() };
     let Requirement { range, reason } = pinned.into_iter().chain(declared).next().unwrap_or(any);
-    Ok(ToolchainNeed { tool: Tool::Bun, range, at_runtime: false, if_unmet: IfUnmet::Warn, reason })
+    let if_unmet = if range == VersionRange::Any { IfUnmet::Warn } else { IfUnmet::SameSeries };
+    Ok(ToolchainNeed { tool: Tool::Bun, range, at_runtime: false, if_unmet, reason })
 }
 
 /// What the project declares for `tool`, in order of precedence. `key` is its name in `package.json`.

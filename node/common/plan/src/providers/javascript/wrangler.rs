@@ -1,10 +1,11 @@
 //! Reads the configuration of a Cloudflare Worker.
 
 use protocol::app::{Form, StaticFiles};
+use serde_json::Value;
 
 use super::{LANGUAGE, project::jsonc};
 use crate::{
-    BuildPlan, FileTree,
+    BuildPlan, FileTree, PlanRefusal,
     paths::{INDEX, normalized},
     provider::Detection,
 };
@@ -24,10 +25,16 @@ const UNREAD_KEYS: [(&str, &str); 9] = [
     ("triggers", "`scheduled` never runs, so move its work to a script and use `whisp app schedule set`"),
 ];
 
+/// The file's name and its content.
+pub(crate) fn configuration(tree: &FileTree) -> Result<Option<(&'static str, Value)>, PlanRefusal> {
+    let Some(file) = FILES.into_iter().find(|file| tree.has(file)) else { return Ok(None) };
+    let content = if file.ends_with(".toml") { tree.toml(file)?.unwrap_or_default() } else { jsonc(tree, file)? };
+    Ok(Some((file, content)))
+}
+
 /// The module and the assets that the configuration names.
 pub(super) fn worker(tree: &FileTree) -> Detection {
-    let Some(file) = FILES.into_iter().find(|file| tree.has(file)) else { return Ok(None) };
-    let configuration = if file.ends_with(".toml") { tree.toml(file)?.unwrap_or_default() } else { jsonc(tree, file)? };
+    let Some((file, configuration)) = configuration(tree)? else { return Ok(None) };
     let Some(entry) = configuration["main"].as_str().map(normalized) else { return Ok(None) };
     let mut plan = BuildPlan::loading(Form::Fetch, LANGUAGE, &entry, format!("{file} names it"));
     plan.needed.extend(Some(entry).filter(|entry| tree.has(entry)));

@@ -9,10 +9,10 @@ use super::{
     pipenv,
     project::{PYPROJECT, Project},
     pyproject, stale_list,
-    steps::{installer, or_else, or_warn, write_list},
+    steps::{installer, or_else, write_list},
     uv,
 };
-use crate::{BuildStep, PlanRefusal, paths::resolve, programs::EnvironmentFile};
+use crate::{BuildStep, PlanRefusal, paths::resolve, programs::EnvironmentFile, shell};
 
 /// In order of precedence, but see [`Manifest::choose`].
 const MANIFESTS: [(&str, Manifest); 18] = [
@@ -144,10 +144,9 @@ impl Dependencies {
         Ok(found)
     }
 
-    /// Code may run without its setup.py, on the stock libraries.
     fn of_setuptools(project: &Project<'_>, file: &str) -> Self {
-        let command =
-            or_warn(&pyproject::install_command(project, ""), &format!("the packages of {file} are not installed"));
+        let advice = format!("the packages of {file} were not installed; correct it, or list them in {REQUIREMENTS}");
+        let command = shell::or_fail(&pyproject::install_command(project, ""), &advice);
         let step = BuildStep::run_in(&project.dir, command, format!("{file} computes the dependencies"));
         Self { local: vec![step], installs_project: true, ..Self::default() }
     }

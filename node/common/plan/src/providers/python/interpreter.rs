@@ -9,7 +9,8 @@ use super::{
     project::{PYPROJECT, Project},
 };
 use crate::{
-    IfUnmet, PlanSettings, ToolchainNeed, VersionRange, programs::EnvironmentFile, version::components, version_files,
+    BuildPlan, IfUnmet, PlanSettings, ToolchainNeed, VersionRange, model::DeclaredRuntime, programs::EnvironmentFile,
+    version::components, version_files,
 };
 
 /// The launchers need Python 3.8.
@@ -31,28 +32,40 @@ pub(super) fn choose(
     project: &Project<'_>,
     dependencies: &Dependencies,
     settings: &PlanSettings,
-    warnings: &mut Vec<String>,
+    plan: &mut BuildPlan,
 ) -> ToolchainNeed {
+    let BuildPlan { warnings, deviations, .. } = plan;
     let (pinned, mut required) = (pinned(project, warnings), required(project, warnings));
     if let Some(&[3, minor, ..]) = settings.kind_version().map(components).as_deref() {
         let unmet = pinned.iter().chain(&required).find(|declared| !allows(&declared.range, minor));
         warnings.extend(unmet.map(|declared| format!("{declared}, but the kind is python:3.{minor}; change --kind")));
         return need(VersionRange::Any, format!("the kind is python:3.{minor}"));
     }
+    let mut ignore = |declared: &Declaration, obstacle: String| {
+        warnings.push(format!("{declared}, which is ignored, because {obstacle}"));
+        deviations
+            .push(format!("{declared}, but {obstacle}; correct it, or choose a version as in --kind python:3.13"));
+    };
     if let Some(declared) = &required
         && let Some(obstacle) = obstacle(declared, None, None)
     {
-        warnings.push(format!("{declared}, which is ignored, because {obstacle}"));
+        ignore(declared, obstacle);
         required = None;
     }
     let (oldest, newest) = compatibility::python_bounds(dependencies);
     if let Some(pinned) = pinned {
         match obstacle(&pinned, required.as_ref(), oldest.as_ref()) {
-            Some(obstacle) => warnings.push(format!("{pinned}, which is ignored, because {obstacle}")),
-            None => return need(pinned.range.clone(), pinned.to_string()),
+            Some(obstacle) => ignore(&pinned, obstacle),
+            None => return binding(need(pinned.range.clone(), pinned.to_string())),
         }
     }
     narrowed(required, oldest, newest)
+}
+
+/// The version of Python that the project asks for.
+pub(super) fn declared(project: &Project<'_>) -> Option<DeclaredRuntime> {
+    let found = pinned(project, &mut Vec::new()).or_else(|| required(project, &mut Vec::new()))?;
+    Some(DeclaredRuntime { reason: found.to_string(), range: found.range })
 }
 
 /// Why the project cannot run on the `declared` version. A node reports versions that do not exist.
@@ -89,10 +102,11 @@ fn narrowed(required: Option<Declaration>, oldest: Option<Bound>, newest: Option
         }
     }
     if reasons.is_empty() {
-        of_kind()
-    } else {
-        need(VersionRange::Pep440(specifiers.join(",")), reasons.join(", and "))
+        return of_kind();
     }
+    let need = need(VersionRange::Pep440(specifiers.join(",")), reasons.join(", and "));
+    // The bounds of packages are estimates.
+    if required.is_some() && specifiers.len() == 1 { binding(need) } else { need }
 }
 
 /// The one version that the project names.
@@ -153,6 +167,10 @@ fn allows(range: &VersionRange, minor: u64) -> bool {
 
 fn need(range: VersionRange, reason: String) -> ToolchainNeed {
     ToolchainNeed { tool: Tool::Python, range, at_runtime: true, if_unmet: IfUnmet::Warn, reason }
+}
+
+fn binding(need: ToolchainNeed) -> ToolchainNeed {
+    ToolchainNeed { if_unmet: IfUnmet::SameSeries, ..need }
 }
 
 impl std::fmt::Display for Declaration {

@@ -108,11 +108,14 @@ fn add_indexes(project: &Project<'_>, list: &mut RequirementList) {
 }
 
 /// The step that installs the project itself, if it is a package. Most apps run without it, so it may fail unless the
-/// app starts with one of the package's scripts.
+/// app starts with one of the package's scripts, or the package has modules to compile.
 pub(super) fn project_step(project: &Project<'_>) -> Option<BuildStep> {
     let (command, programs) = (install_command(project, "--no-deps "), shell::words(&project.commands));
     if let Some(script) = scripts(project).find(|script| programs.contains(script)) {
         return Some(BuildStep::run_in(&project.dir, command, format!("`{script}` is a script of the project")));
+    }
+    if project.tree.read(&project.path("setup.py")).is_some_and(|text| text.contains("ext_modules")) {
+        return Some(BuildStep::run_in(&project.dir, command, "setup.py compiles modules"));
     }
     let command =
         or_warn(&command, "the project itself is not installed as a package; its files are deployed as they are");

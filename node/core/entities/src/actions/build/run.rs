@@ -166,9 +166,8 @@ impl Entities {
     ) -> Result<Attempt, BuildError> {
         let PendingBuild { name, request, source_sha256, replaced, digests, checked, .. } = pending;
         let started = Instant::now();
-        let (reusable, same_kind) = (pending.reusable(cache_use), pending.reusable_of_same_kind(cache_use));
-        let previous_source = Box::pin(async move { self.source(same_kind?).await.ok()? });
-        let prepared = builder.prepare(permit, request, previous_source, log).await?;
+        let reusable = pending.reusable(cache_use);
+        let prepared = builder.prepare(permit, request, log).await?;
         java.begin(&prepared)?;
         let for_old_nodes = request.settings.for_old_nodes;
         let digest = digests.of(&json!([hex::encode(source_sha256), for_old_nodes, prepared.build_inputs()]));

@@ -138,7 +138,7 @@ impl Search<'_> {
             return Ok(Some(hold(partial)));
         }
         // After an outage the version may well exist, and another one must not go live in its place.
-        if *if_unmet == IfUnmet::Warn
+        if matches!(if_unmet, IfUnmet::Warn | IfUnmet::SameSeries)
             && matches!(error, Unmet(_))
             && let Some(closest) = self.find_closest().await.map_err(|outage| self.refusal(&outage))?
         {
@@ -191,16 +191,17 @@ impl Search<'_> {
             && previous.any(|pin| series(pin.tool, version) < series(pin.tool, &pin.version))
     }
 
-    /// The same series if possible. Otherwise the kind's interpreter, on which the project may have run before.
+    /// The same series if possible. Otherwise, unless the project has pinned its version, the kind's interpreter.
     async fn find_closest(&self) -> Result<Option<HeldToolchain>, ToolchainError> {
-        for range in [versions::widen(self.need.tool, &self.need.range), Some(VersionRange::Any)] {
+        let takes_any = self.need.if_unmet == IfUnmet::Warn;
+        for range in [versions::widen(self.need.tool, &self.need.range), takes_any.then_some(VersionRange::Any)] {
             let Some(range) = range.filter(|range| *range != self.need.range) else { continue };
             match self.find(&range).await {
                 Err(Unmet(_)) => {}
                 outcome => return outcome.map(Some),
             }
         }
-        Ok(self.on_host.first().copied().map(hold))
+        Ok(self.on_host.first().copied().filter(|_| takes_any).map(hold))
     }
 
     fn fits(&self, range: &VersionRange, pin: &PinnedToolchain) -> bool {
@@ -247,6 +248,9 @@ impl Search<'_> {
         let present = if versions.is_empty() { "none".to_owned() } else { versions.join(", ") };
         let message = format!("{}, and this node has {present}. {cause}", self.describe_need());
         match cause {
+            Unmet(_) if self.need.if_unmet == IfUnmet::SameSeries => {
+                Unmet(format!("{message} Declare another version. {}", self.toolchains.advice(self.need.tool)))
+            }
             Unmet(_) => Unmet(format!("{message} {}", self.toolchains.advice(self.need.tool))),
             Unavailable(_) => Unavailable(format!("{message} {OUTAGE_ADVICE}")),
         }

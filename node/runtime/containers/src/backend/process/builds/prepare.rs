@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use protocol::{ByteSize, toolchain::PinnedToolchain};
 use serde_json::{Value, json};
 use whisp_base::task::boxed;
 use whisp_jobs::{JobRequest, PlannedSource, SourceForm, StepEnvironment};
-use whisp_plan::{BuildPlan, PlanRefusal, PlanSettings, VersionRange};
+use whisp_plan::{BuildPlan, PlanRefusal, PlanSettings};
 
 use super::{BuildError, BuildLog, BuildPermit, Builder, JobError, large_files::Source};
 use crate::{
     backend::toolchains::{ProgramsRequest, ToolchainRequest, ToolchainSet},
-    built::{FileOffer, interpreter_of},
+    built::FileOffer,
 };
 
 const MAX_PLAN: ByteSize = ByteSize::mib(16);
@@ -72,25 +71,18 @@ impl PreparedBuild {
 }
 
 impl Builder {
-    /// Dropping the future ends the work, except for the installation of a toolchain. `previous_source` reads the source
-    /// of the replaced version, if that has the same kind.
+    /// Dropping the future ends the work, except for the installation of a toolchain.
     ///
     /// # Errors
     /// If the project has no plan, or a toolchain is not available.
     #[boxed]
-    pub async fn prepare<'a>(
-        &'a self,
+    pub async fn prepare(
+        &self,
         permit: &BuildPermit,
         request: &BuildRequest,
-        previous_source: BoxFuture<'a, Option<Bytes>>,
         log: &mut BuildLog,
     ) -> Result<PreparedBuild, BuildError> {
-        let planning = async {
-            let mut planned = self.plan(request, request.source.clone(), log).await?;
-            self.avoid_downgrade(&mut planned.plan, request, previous_source).await;
-            Ok(planned)
-        };
-        let planned = self.in_time(permit, planning).await.flatten();
+        let planned = self.in_time(permit, self.plan(request, log)).await.flatten();
         let PlannedSource { plan, inputs_digest } = planned.map_err(|error| self.failure(&error, log))?;
         log.warn(plan.warnings.clone()).await;
 
@@ -132,40 +124,11 @@ impl Builder {
         })
     }
 
-    /// Keeps the kind's interpreter if the replaced version ran on it despite the same declaration of an older one.
-    /// Release 0.3.0 read no declarations, so a project may have outgrown its own.
-    async fn avoid_downgrade(
-        &self,
-        plan: &mut BuildPlan,
-        request: &BuildRequest,
-        previous_source: BoxFuture<'_, Option<Bytes>>,
-    ) {
-        let kind = &request.kind;
-        let Some((_, series)) = kind.split_once(':') else { return };
-        let Some(need) = plan.toolchains.iter_mut().find(|need| Some(need.tool) == interpreter_of(kind)) else {
-            return;
-        };
-        let was_downloaded =
-            request.previous_toolchains.iter().any(|pin| pin.tool == need.tool && !pin.packages.is_empty());
-        if was_downloaded || !need.range.ends_before(series) {
-            return;
-        }
-        let Some(source) = previous_source.await else { return };
-        let Ok(previous) = self.plan(request, source, &mut BuildLog::default()).await else { return };
-        if previous.plan.toolchains.iter().any(|old| old.tool == need.tool && old.range == need.range) {
-            let reason = &need.reason;
-            plan.warnings.push(format!(
-                "{reason}, but the app stays on {kind}; correct the declaration, or apply it with --no-cache"
-            ));
-            need.range = VersionRange::Any;
-        }
-    }
-
-    async fn plan(&self, request: &BuildRequest, source: Bytes, log: &mut BuildLog) -> Result<PlannedSource, JobError> {
+    async fn plan(&self, request: &BuildRequest, log: &mut BuildLog) -> Result<PlannedSource, JobError> {
         let Some(form) = request.form.clone() else {
             return Ok(PlannedSource { plan: BuildPlan::for_script(&request.settings), inputs_digest: String::new() });
         };
-        let source = Source::load(&self.jobs, source, request.files.as_ref()).await?;
+        let source = Source::load(&self.jobs, request.source.clone(), request.files.as_ref()).await?;
         let sandbox = source.sandbox(&self.jobs, "plan").await?;
         let job = JobRequest::Plan { source: form, settings: Box::new(request.settings.clone()) };
         let result = self.result_of(sandbox, job, source.code.clone(), MAX_PLAN.bytes(), log).await?;
