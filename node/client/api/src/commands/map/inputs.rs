@@ -7,6 +7,7 @@ mod delimiter;
 mod empty_rows;
 mod header;
 mod json;
+mod non_data;
 mod rows;
 mod spool;
 
@@ -19,6 +20,7 @@ pub(super) use self::spool::Spool;
 use self::{
     cursor::Cursor,
     empty_rows::{EmptyRows, Gap},
+    non_data::NonDataCheck,
 };
 use super::api::Limits;
 use crate::{Error, output, platform, progress::Progress};
@@ -46,6 +48,9 @@ pub(super) struct InputFile {
     /// What to do with empty rows between the inputs of CSV or text [default: refuse the file]
     #[arg(long, value_name = "CHOICE")]
     empty_rows: Option<EmptyRows>,
+    /// Also run the rows that look like totals, units, or failed results of another map [default: refuse the file]
+    #[arg(long)]
+    all_rows: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -96,20 +101,20 @@ impl InputFile {
         drop(progress);
 
         let name = if is_stdin { "standard input".to_owned() } else { self.path.display().to_string() };
-        let (spool, warnings) = read.map_err(|error| match error {
+        let spool = read.map_err(|error| match error {
             InputError::Invalid { line, problem } => Error::Usage(format!("{name}, line {line}: {problem}")),
             InputError::Unreadable(error) => Error::unreadable(&self.path, &error),
             InputError::Spool(error) => spool::failure(error),
         })?;
-        warnings.iter().for_each(|warning| output::warning(format_args!("{name}: {warning}")));
+        if spool.count() == 0 {
+            output::warning(format_args!("{name}: there are no inputs"));
+        }
         Ok(spool)
     }
 
-    /// Also returns the warnings.
-    fn read(&self, source: Box<dyn Read>, limits: Limits) -> Result<(Spool, Vec<String>), InputError> {
+    fn read(&self, source: Box<dyn Read>, limits: Limits) -> Result<Spool, InputError> {
         let mut cursor = Cursor::new(source, limits.max_input_bytes.saturating_mul(MAX_PADDING))?;
         let mut spool = Spool::new(limits).map_err(InputError::Spool)?;
-        let mut warnings = Vec::new();
         let (format, gap) = (self.choose_format(&cursor.preview())?, Gap::new(self.empty_rows));
         match format {
             Format::Jsonl | Format::Json | Format::Text if self.header => {
@@ -119,19 +124,19 @@ impl InputFile {
             Format::Json => json::read_array(&mut cursor, &mut spool)?,
             Format::Csv => {
                 let delimiter = delimiter::choose(&mut cursor, self.delimiter, self.extension() == "tsv")?;
-                csv::read(&mut cursor, delimiter, self.has_header(), gap, &mut spool)?;
+                let non_data = (!self.all_rows).then(NonDataCheck::default);
+                csv::read(&mut cursor, delimiter, self.has_header(), gap, non_data, &mut spool)?;
             }
             Format::Text => read_text(&mut cursor, gap, &mut spool)?,
         }
-        if let Some(line) = spool.first_error_line {
-            warnings.push(format!(
-                "line {line} has only an 'error', like a failed result of another map; such lines run as inputs too"
-            ));
+        match spool.first_failure_line.filter(|_| !self.all_rows) {
+            Some(line) => Err(invalid(
+                line,
+                "this looks like a failed result of another map; complete that map with `whisp map rerun`, or pass \
+                 --all-rows if it is an input",
+            )),
+            None => Ok(spool),
         }
-        if spool.count() == 0 {
-            warnings.push("there are no inputs".to_owned());
-        }
-        Ok((spool, warnings))
     }
 
     fn choose_format(&self, preview: &str) -> Result<Format, InputError> {
@@ -181,7 +186,7 @@ fn read_text(cursor: &mut Cursor, mut gap: Gap, spool: &mut Spool) -> Result<(),
         let line = cursor.begin_input();
         cursor.keep_while(|byte| !cursor::is_newline(byte))?;
         match cursor.kept_text()? {
-            "" => gap.add(line),
+            text if text.trim().is_empty() => gap.add(line),
             text => {
                 gap.close(r#""""#, spool)?;
                 json.clear();

@@ -11,6 +11,7 @@ use super::{
     empty_rows::Gap,
     header::HeaderCheck,
     invalid,
+    non_data::NonDataCheck,
     rows::{Row, Rows},
 };
 
@@ -20,6 +21,7 @@ pub(super) fn read(
     delimiter: u8,
     has_header: Option<bool>,
     mut gap: Gap,
+    mut non_data: Option<NonDataCheck>,
     spool: &mut Spool,
 ) -> Result<(), InputError> {
     let (mut rows, mut row) = (Rows::new(cursor, delimiter), Row::default());
@@ -46,12 +48,14 @@ pub(super) fn read(
             if let Some(check) = &mut check {
                 check.add(&row);
             }
+            non_data.iter_mut().try_for_each(|check| check.add(&row))?;
             gap.close(&empty, spool)?;
             spool.push(row.line, &columns.json(columns.values(&row)))?;
         }
         has_row = rows.read(&mut row)?;
     }
-    check.map_or(Ok(()), |check| check.finish())
+    check.iter().try_for_each(HeaderCheck::finish)?;
+    non_data.iter().try_for_each(NonDataCheck::finish)
 }
 
 /// What the first row says about all rows.

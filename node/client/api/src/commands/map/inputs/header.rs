@@ -2,7 +2,7 @@
 
 use super::{InputError, invalid, rows::Row};
 
-const SAMPLED_ROWS: usize = 20;
+pub(super) const SAMPLED_ROWS: usize = 20;
 /// The usual last words of a column's name.
 const USUAL_NAMES: [&str; 24] = [
     "address",
@@ -35,8 +35,8 @@ const USUAL_NAMES: [&str; 24] = [
 pub(super) struct HeaderCheck {
     line: u64,
     names: Vec<String>,
-    /// For each column, whether a value looks like the name. `None` until it has a value.
-    is_alike: Vec<Option<bool>>,
+    /// For each column, how its values look.
+    looks: Vec<Vec<Look>>,
     rows: usize,
     /// Whether the second row looks like the header of one column.
     is_title: bool,
@@ -45,7 +45,7 @@ pub(super) struct HeaderCheck {
 impl HeaderCheck {
     pub fn new(first: &Row) -> Self {
         let names: Vec<String> = first.values.iter().map(|name| name.trim().to_owned()).collect();
-        Self { line: first.line, is_alike: vec![None; names.len()], names, rows: 0, is_title: false }
+        Self { line: first.line, looks: vec![Vec::new(); names.len()], names, rows: 0, is_title: false }
     }
 
     pub fn add(&mut self, row: &Row) {
@@ -56,12 +56,20 @@ impl HeaderCheck {
         if let (1, [name], Some(value)) = (self.rows, &self.names[..], row.values.get(0)) {
             self.is_title = is_usual_name(value.trim()) && !is_usual_name(name);
         }
-        for ((name, is_alike), value) in self.names.iter().zip(&mut self.is_alike).zip(row.values.iter().map(str::trim))
-        {
-            if !name.is_empty() && !value.is_empty() {
-                *is_alike = Some(*is_alike == Some(true) || Look::of(name) == Look::of(value));
-            }
+        for (looks, value) in self.looks.iter_mut().zip(row.values.iter().map(str::trim)) {
+            looks.extend((!value.is_empty()).then(|| Look::of(value)));
         }
+    }
+
+    /// One column of numbers or codes below a word is enough. Letter case counts only if it differs in every column,
+    /// because one person writes `ada` and the next `Grace`.
+    fn differs_from_rows(&self) -> bool {
+        let columns =
+            || self.names.iter().zip(&self.looks).filter(|(name, looks)| !name.is_empty() && !looks.is_empty());
+        let differs = |(name, looks): (&String, &Vec<Look>)| !looks.contains(&Look::of(name));
+        let has_no_words = |looks: &[Look]| looks.iter().all(|look| matches!(look, Look::Number | Look::Code));
+        columns().any(|column| differs(column) && has_no_words(column.1))
+            || columns().next().is_some() && columns().all(differs)
     }
 
     pub fn finish(&self) -> Result<(), InputError> {
@@ -70,7 +78,7 @@ impl HeaderCheck {
             format!("column {} looks like data, not like a name", column + 1)
         } else if self.is_title || matches!(&self.names[..], [name] if is_phrase(name) && !is_usual_name(name)) {
             "the only column's name may be data, a title to remove, or several names that need --delimiter".to_owned()
-        } else if self.names.iter().any(|name| is_usual_name(name)) || self.is_alike.contains(&Some(false)) {
+        } else if self.names.iter().any(|name| is_usual_name(name)) || self.differs_from_rows() {
             return Ok(());
         } else {
             "nothing tells this row from a row of data".to_owned()
@@ -80,7 +88,7 @@ impl HeaderCheck {
     }
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 enum Look {
     Number,
     /// Such as a date, an ID, an address or a file's name.
@@ -104,10 +112,12 @@ impl Look {
     }
 }
 
-/// Such as `id`, `user_id` and `First Name`.
+/// Such as `id`, `user_id` and `First Name`, but not `Kansas City`.
 fn is_usual_name(text: &str) -> bool {
     let words: Vec<&str> = text.split([' ', '_']).collect();
-    words.len() <= 2 && words.last().is_some_and(|word| USUAL_NAMES.iter().any(|it| word.eq_ignore_ascii_case(it)))
+    !text.ends_with(" City")
+        && words.len() <= 2
+        && words.last().is_some_and(|word| USUAL_NAMES.iter().any(|it| word.eq_ignore_ascii_case(it)))
 }
 
 /// A number, an amount, a date, an e-mail address, a URL, a path, a hash or a UUID.

@@ -51,14 +51,21 @@ fn read_value(cursor: &mut Cursor, spool: &mut Spool) -> Result<(), InputError> 
         return Err(invalid(line, "expected a JSON value"));
     }
     match Members::parse(text) {
-        Ok(members) if members.len() == 1 && members.get("error").is_some() => {
-            spool.first_error_line = spool.first_error_line.or(Some(line));
+        Ok(members) if is_failed_result(&members) => {
+            spool.first_failure_line = spool.first_failure_line.or(Some(line));
             spool.push(line, &compact(text))
         }
         Ok(_) | Err(ObjectError::NotAnObject) => spool.push(line, &compact(text)),
         Err(ObjectError::Syntax(error)) => Err(syntax_error(line, text, &error)),
         Err(error @ ObjectError::TooDeep) => Err(invalid(line, error.to_string())),
     }
+}
+
+/// Whether a map prints this for a failed input, as a result or as the API's entry.
+fn is_failed_result(members: &Members<'_>) -> bool {
+    let has = |name: &str| members.get(name).is_some();
+    let is_entry = has("index") && has("status") && has("result");
+    members.len() == 1 && has("error") || is_entry && members.get("success").is_some_and(|it| it.get() == "false")
 }
 
 /// The parser's position is relative to the value, which begins on `line`.

@@ -25,8 +25,8 @@ pub(in crate::commands::map) struct Spool {
     count: u64,
     /// What the inputs count against the quota.
     bytes: u64,
-    /// Where the first input begins whose only member is `error`.
-    pub(super) first_error_line: Option<u64>,
+    /// Where the first input begins that looks like a failed result of a map.
+    pub(super) first_failure_line: Option<u64>,
 }
 
 impl Spool {
@@ -40,7 +40,7 @@ impl Spool {
             chunk_start: 0,
             count: 0,
             bytes: 0,
-            first_error_line: None,
+            first_failure_line: None,
         })
     }
 

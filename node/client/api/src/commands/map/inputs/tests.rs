@@ -15,7 +15,15 @@ const LIMITS: Limits = Limits {
 };
 
 fn file(name: &str) -> InputFile {
-    InputFile { path: name.into(), format: None, delimiter: None, header: false, no_header: false, empty_rows: None }
+    InputFile {
+        path: name.into(),
+        format: None,
+        delimiter: None,
+        header: false,
+        no_header: false,
+        empty_rows: None,
+        all_rows: false,
+    }
 }
 
 /// Like [`read`], for a file's name and flags.
@@ -28,7 +36,7 @@ fn read_with(arguments: &str, content: &str) -> Result<String, String> {
 
 /// Each request's first index and array, or else `LINE: PROBLEM`.
 fn chunks(file: &InputFile, content: &[u8], limits: Limits) -> Result<Vec<(u64, String)>, String> {
-    let (spool, _) = file.read(Box::new(io::Cursor::new(content.to_vec())), limits).map_err(|error| match error {
+    let spool = file.read(Box::new(io::Cursor::new(content.to_vec())), limits).map_err(|error| match error {
         InputError::Invalid { line, problem } => format!("{line}: {problem}"),
         other => panic!("{other:?}"),
     })?;
@@ -131,11 +139,36 @@ fn the_limits_of_the_host_split_or_refuse_the_inputs() {
 }
 
 #[test]
-fn a_folder_is_refused_and_a_failed_result_gets_a_warning() {
+fn a_folder_is_refused() {
     assert!(file(".").check(LIMITS).is_err_and(|error| error.to_string().contains("is a folder")));
-    let results = io::Cursor::new("{\"error\":1,\"n\":1}\n{\"error\":2}\n{\"error\":3}\n");
-    let (_, warnings) = file("-").read(Box::new(results), LIMITS).unwrap();
-    assert!(warnings.len() == 1 && warnings[0].starts_with("line 2 has only an 'error'"), "{warnings:?}");
+}
+
+#[test]
+fn rows_that_are_no_data_are_refused_until_a_flag_decides() {
+    for (name, text, line, inputs) in [
+        ("a.jsonl", "{\"error\":1,\"n\":1}\n{\"error\":2}\n{\"error\":3}\n", 2, 3),
+        ("a.json", r#"[{"index":0,"success":false,"status":"skipped","result":{}}]"#, 1, 1),
+        ("a.csv", "name,price,note\nTea,2.50,hot\nCake,3,\nTotal,5.50,\n\n", 4, 3),
+        ("a.csv", "id;name;price\n1;Tea;2,50\n;Grand Total:;2,50\n", 3, 2),
+        ("a.csv", "name,price\nTea,2\nSubtotal,2\nCake,3\n", 3, 3),
+        ("a.csv", "name,weight,count\n,kg,-\nTea,2,1\n", 2, 2),
+        ("a.csv", "time,area\n[s],[m2]\n1,20\n2,21\n", 2, 3),
+    ] {
+        let error = read(name, text).unwrap_err();
+        assert!(error.starts_with(&format!("{line}: ")) && error.contains("--all-rows"), "{text:?}: {error}");
+        let all = read_with(&format!("{name} --all-rows"), text).unwrap();
+        assert_eq!(serde_json::from_str::<Vec<Value>>(&all).unwrap().len(), inputs, "{text:?}");
+    }
+    for text in [
+        "word,count\nthe,9\ntotal,2\nof,1\n",
+        "name,city,staff\nShell,London,9\nTotal,Paris,8\n",
+        "name,score\nAda,n/a\nGrace,85\n",
+        "id,score\n1,n/a\n2,85\n",
+        "code\nSW1A\n10115\n",
+        "name\nShell\nTotal\n",
+    ] {
+        assert!(read("a.csv", text).is_ok(), "{text:?}");
+    }
 }
 
 #[test]
@@ -145,6 +178,9 @@ fn a_doubtful_header_is_refused_until_a_flag_decides() {
         "f81d4fae-7dec-11d0-a765-00a0c91e6bf6\n081d4fae-7dec-11d0-a765-00a0c91e6bf6\n",
         "Ada,1815-12-10\nGrace,1906-12-09\n",
         "Ada,London\nGrace Hopper,New York\n",
+        "ada,London\nGrace,Paris\n",
+        "Ada,London\ngrace,Paris\n",
+        "Kansas City,Missouri\nAustin,Texas\n",
         "a.png\n1.png\n",
         "SKU-1\nSKU-2\n",
         "Late, but good\nCheap, and it shows\n",
@@ -164,7 +200,17 @@ fn a_doubtful_header_is_refused_until_a_flag_decides() {
     assert!(read_with("- --no-header", "a;1\nb;2;3\n").unwrap_err().starts_with("2: column 3 is missing"));
     assert!(read_with("- --header --format text", "a\n").unwrap_err().contains("only CSV has a header"));
     assert!(read("a.txt", "Late, but good\nok, Fine\n").unwrap_err().contains("the format is ambiguous"));
-    for text in ["name\nAda\n", "First Name\nAda\n", "x1,x2\n1,2\n", "video,second\nclip.mp4,0\n", "id,text\n"] {
+    for text in [
+        "name\nAda\n",
+        "First Name\nAda\n",
+        "x1,x2\n1,2\n",
+        "video,second\nclip.mp4,0\n",
+        "id,text\n",
+        "name,city\nGrace,Paris\n",
+        "Name,City\nGrace,Paris\n",
+        "first,town\nGrace,Paris\n",
+        "Fruit,Price\nApple,2\n",
+    ] {
         assert!(read("a.csv", text).is_ok(), "{text:?}");
     }
 }
@@ -184,7 +230,7 @@ fn a_doubtful_delimiter_is_refused_until_a_flag_decides() {
 #[test]
 fn an_empty_row_shifts_no_result_unasked() {
     for (arguments, text, line, kept, skipped) in [
-        ("- --format text", "a\r\n\r\nb\r\n\r\n", 2, r#"["a","","b"]"#, r#"["a","b"]"#),
+        ("- --format text", "a\r\n\r\nb\r\n  \r\n", 2, r#"["a","","b"]"#, r#"["a","b"]"#),
         ("- --no-header", "\na,b\n", 1, r#"[["",""],["a","b"]]"#, r#"[["a","b"]]"#),
         (
             "a.csv",
