@@ -73,6 +73,10 @@ fn a_flag_or_a_setting_without_effect_is_refused() {
     user.ok(&words("action create echo echo.js"));
     user.ok(&words("action create flow --sequence echo"));
     let before = node.api().get("/actions").expect(200);
+    user.write("typo.yaml", "packages: {default: {actions: {other: {function: echo.js, inputs: {region: eu}}}}}");
+    user.write("typo.json", r#"{"regoin": "us"}"#);
+    user.write("shared.json", r#"{"region": "us", "regions": 1, "other": 2}"#);
+    user.ok(&words("deploy -m typo.yaml -P shared.json --dry-run"));
     let action = "{function: echo.js, annotations: {provide-state: 'false'}}";
     user.write("manifest.yaml", format!("packages: {{default: {{actions: {{other: {action}}}}}}}"));
     for (code, line, cause) in [
@@ -81,6 +85,7 @@ fn a_flag_or_a_setting_without_effect_is_refused() {
         (2, "action update echo --kind python:default", "--kind has no effect without a source"),
         (2, r#"action update echo -a provide-api-key "false""#, "counts as `true`"),
         (1, "deploy", "without quotes"),
+        (1, "deploy -m typo.yaml -P typo.json", "did you mean `region`?"),
     ] {
         assert!(user.fails(code, &words(line)).contains(cause), "{line}");
     }

@@ -97,7 +97,7 @@ impl Reader<'_> {
             } else if secrets.iter().any(|secret| secret.text() == Some(key.as_str())) {
                 self.error(at, format!("`{key}` is also among the function's `secrets`; remove one of the two"));
             }
-            let param = self.context.params.get_mut(key).map(|param| param.take());
+            let param = self.overrides.param(&mut self.context.params, key).map(|param| param.take());
             let replacement = param.or_else(|| parameters.remove(key).map(|input| input.value));
             if let Some(text) = replacement.map(as_text).or_else(|| self.string(Some(value))) {
                 parameters.insert(key.clone(), Input { value: Value::String(text), init: true });

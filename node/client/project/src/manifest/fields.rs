@@ -131,12 +131,12 @@ impl Reader<'_> {
 
     /// Looks variables up in `--param`, the environment and the inputs in scope, in that order.
     pub(super) fn expand(&mut self, text: &str) -> Result<Value, ExpandError> {
-        let Self { context, scope, expanded_bytes, .. } = self;
+        let Self { context, overrides, scope, expanded_bytes, .. } = self;
         let expanded = variables::expand(text, |name| {
             if *expanded_bytes > MAX_EXPANDED_BYTES {
                 return None;
             }
-            let value = context.params.get_mut(name).map(|param| param.take());
+            let value = overrides.param(&mut context.params, name).map(|param| param.take());
             let value = value.or_else(|| (context.environment)(name).map(Value::from));
             let value = value.or_else(|| scope.get(name).cloned())?;
             *expanded_bytes += value.to_string().len();

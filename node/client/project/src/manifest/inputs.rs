@@ -157,7 +157,7 @@ impl Reader<'_> {
 
     fn resolve(&mut self, entry: &Entry, declaration: &Declaration<'_>, target: &Target) -> Option<Value> {
         let (key, written) = (&entry.key, declaration.value.or(declaration.default));
-        let value = match self.context.params.get_mut(key) {
+        let value = match self.overrides.param(&mut self.context.params, key) {
             Some(param) => {
                 let was_text = written.is_some_and(|node| scalars::parse_yaml(node).is_string());
                 match param.take() {

@@ -5,9 +5,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use protocol::spelling::resembles;
 use serde_json::Value;
-use whisp_client::platform;
+use whisp_client::{commands::removal::is_misspelling, platform};
 
 use super::{
     Purpose, Reader,
@@ -93,6 +92,8 @@ pub(super) struct Overrides {
     /// The targets that the manifest declares.
     declared: BTreeSet<Target>,
     is_stage: bool,
+    /// The inputs and variables that the command line does not set.
+    without_param: BTreeSet<String>,
 }
 
 struct Section {
@@ -104,6 +105,14 @@ struct Section {
 }
 
 impl Overrides {
+    /// The one of `params` that sets the input or variable `name`.
+    pub fn param<'p>(&mut self, params: &'p mut BTreeMap<String, Param>, name: &str) -> Option<&'p mut Param> {
+        if !params.contains_key(name) {
+            self.without_param.insert(name.to_owned());
+        }
+        params.get_mut(name)
+    }
+
     pub fn inputs(&mut self, target: &Target) -> Vec<Entry> {
         self.section(target).map(|section| section.inputs.clone()).unwrap_or_default()
     }
@@ -175,13 +184,12 @@ impl Reader<'_> {
         overrides
     }
 
-    /// A misspelled name would leave the manifest's value in effect. Names such as `host1` and `host2` differ on purpose.
+    /// A misspelled name would leave the manifest's value in effect.
     fn refuse_misspellings(&mut self, declared: &[Entry], overrides: &[Entry]) {
         let lacks = |entries: &[Entry], key: &str| entries.iter().all(|entry| entry.key != key);
-        let unnumbered = |key: &str| key.replace(|it: char| it.is_ascii_digit(), "");
-        let is_meant = |key: &str, name: &str| resembles(key, name) && unnumbered(key) != unnumbered(name);
         for Entry { key, at, .. } in overrides.iter().filter(|entry| lacks(declared, &entry.key)) {
-            if let Some(similar) = declared.iter().find(|it| is_meant(key, &it.key) && lacks(overrides, &it.key)) {
+            if let Some(similar) = declared.iter().find(|it| is_misspelling(key, &it.key) && lacks(overrides, &it.key))
+            {
                 let similar = &similar.key;
                 let advice = format!("did you mean `{similar}`? To have both, set both in the stage");
                 self.error(at, format!("the stage adds `{key}` and replaces nothing; {advice}"));
@@ -270,7 +278,7 @@ impl Reader<'_> {
         if self.context.purpose == Purpose::Undeploy {
             return;
         }
-        let Overrides { sections, declared, .. } = std::mem::take(&mut self.overrides);
+        let Overrides { sections, declared, without_param, .. } = std::mem::take(&mut self.overrides);
         for setting in declared.iter().filter_map(|target| sections.get(target)).flat_map(|section| &section.settings) {
             self.error(&setting.at, format!("a sequence has no `{}`; set it on its actions", setting.key));
         }
@@ -284,7 +292,11 @@ impl Reader<'_> {
             // What follows a `=` may be a secret.
             let key = key.split_once('=').map_or_else(|| key.clone(), |(name, _)| format!("{name}=..."));
             let message = format!("the project has no input or variable `{key}`");
-            if param.is_from_file { self.warn(&param.at, message) } else { self.error(&param.at, message) }
+            match without_param.iter().find(|name| is_misspelling(&key, name) && !platform::is_wsk()) {
+                Some(meant) => self.error(&param.at, format!("{message}; did you mean `{meant}`?")),
+                None if param.is_from_file => self.warn(&param.at, message),
+                None => self.error(&param.at, message),
+            }
         }
     }
 }
