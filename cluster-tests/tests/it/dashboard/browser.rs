@@ -6,6 +6,7 @@ mod admin;
 mod apps;
 mod attention;
 mod dead_letters;
+mod dependents;
 mod events;
 mod http2;
 mod images;
