@@ -377,7 +377,7 @@ mod slow {
         user.write("web/app.js", "");
         let write = |schedules: &str| {
             let app = "apps:\n  web:\n    source: web\n    kind: nodejs\n    command: node app.js\n";
-            user.write("manifest.yaml", format!("{app}    {schedules}\n"));
+            user.write("manifest.yaml", format!("{app}    {schedules}\nproject: {{name: tester}}\n"));
         };
         let deploy = |schedules: &str| {
             write(schedules);

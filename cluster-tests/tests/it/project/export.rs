@@ -21,6 +21,14 @@ fn action(code: &str) -> Value {
     json!({ "exec": { "kind": "nodejs:default", "code": code } })
 }
 
+/// The error, which has a line for each omission.
+#[track_caller]
+fn refusal(user: &ClientCommand, arguments: &[&str]) -> String {
+    let finished = user.run(arguments);
+    assert_eq!(finished.code, 1, "{finished:#?}");
+    finished.stderr
+}
+
 fn create_feed(api: &Api, trigger: &str, feed: &str, mut inputs: Value) {
     let annotations = pairs(json!({ "feed": format!("/whisk.system/{feed}"), "protect-parameters": false }));
     api.put(
@@ -110,19 +118,10 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
     user.ok(&["api", "create", "/one", "/books/{id}", "get", "lib/zip", "--response-type", "http"]);
     user.ok(&["api", "create", "/two", "/x", "post", "lib/zip", "--apiname", "Second API"]);
 
-    let finished = user.run(&["export", "out/project", "--json", "-v"]);
+    let finished = user.run(&["export", "out/project", "--json"]);
     let report: Value = serde_json::from_str(&finished.stdout).unwrap_or_else(|_| panic!("{finished:#?}"));
     let counts = json!({ "package": 2, "binding": 2, "action": 14, "sequence": 2, "trigger": 3, "feed": 2, "rule": 2, "api": 2 });
     assert_eq!((&report["exported"], &report["warnings"]), (&counts, &json!([])));
-    for request in finished.stderr.lines() {
-        let path = request.split_once("/api/v1/").unwrap().1;
-        let is_entity = ["packages", "actions", "versions", "triggers", "feeds", "rules"]
-            .contains(&path.split(['/', ':']).nth(2).unwrap_or_default());
-        assert!(
-            is_entity || path.starts_with("namespaces:") || path.starts_with("web/whisk.system/apimgmt/getApi"),
-            "{request}"
-        );
-    }
     let mode = |path: &str| fs::metadata(user.home().join(path)).unwrap().permissions().mode() & 0o777;
     assert_eq!(
         ["out/project", "out/project/manifest.yaml", "out/project/apis/one.json"].map(mode),
@@ -161,14 +160,47 @@ fn an_export_deploys_to_the_same_entities_in_another_namespace() {
 }
 
 #[test]
-fn a_canary_is_exported_as_its_stable_version_with_a_warning() {
+fn an_export_fails_unless_its_user_accepts_what_no_manifest_holds() {
+    let (node, user) = start(dev_options());
+    let api = node.api();
+    for name in ["NAMED", "SPARE"] {
+        api.put(&format!("/secrets/{name}"), &json!({ "value": "hunter22" })).expect(200);
+    }
+    let annotations = pairs(json!({ "web-export": true, "whisp-secrets": ["NAMED"] }));
+    api.put("/actions/a", &json!({ "exec": action("x")["exec"], "annotations": annotations })).expect(200);
+    user.ok(&["api", "create", "/shop", "/x", "get", "a"]);
+    let mut document = user.json(&["api", "get", "/shop"]);
+    document["securityDefinitions"] = json!({ "key": { "type": "apiKey" } });
+    user.write("shop.json", document.to_string());
+    user.ok(&["api", "create", "--config-file", "shop.json"]);
+    user.ok(&["api", "key", "create", "/shop"]);
+    api.put("/apisharing?api=/shop", &json!({ "sharing": "public" })).expect(200);
+    user.ok(&["state", "put", "cart", "1"]);
+    user.ok(&["action", "invoke", "a", "--delay", "1h"]);
+
+    let refusal = refusal(&user, &["export", "out"]);
+    for part in ["its keys", "its sharing", "SPARE", "state", "delayed calls", "`--omit api-keys,secrets,state,work`"] {
+        assert!(refusal.contains(part), "{part}: {refusal}");
+    }
+    assert!(!refusal.contains("NAMED") && !user.home().join("out").exists(), "{refusal}");
+    assert_eq!(user.json(&["export", "out", "--omit", "all"])["warnings"].as_array().unwrap().len(), 5);
+    let wskdeploy = user.home().join("wskdeploy");
+    std::os::unix::fs::symlink(program(), &wskdeploy).unwrap();
+    let mut export = std::process::Command::new(wskdeploy);
+    export.args(["export", "old", "--apihost", &format!("http://{}", node.address()), "--auth", node.key()]);
+    assert!(export.current_dir(user.home()).env("HOME", user.home()).status().unwrap().success());
+}
+
+#[test]
+fn a_canary_is_exported_as_its_stable_version_on_request() {
     let (node, user) = start(dev_options());
     let api = node.api();
     api.put("/actions/price", &action("// in service")).expect(200);
     api.put("/actions/price?overwrite=true&canary=10", &action("// untested")).expect(200);
     let warning = "action price has a canary (candidate 0.0.2 at 10%, stable version 0.0.1): \
                    the stable version was written, without the candidate";
-    assert_eq!(user.json(&["export", "out"])["warnings"], json!([warning]));
+    assert!(refusal(&user, &["export", "out"]).contains("`--omit canaries`"));
+    assert_eq!(user.json(&["export", "out", "--omit", "canaries"])["warnings"], json!([warning]));
     assert_eq!(fs::read_to_string(user.home().join("out/actions/price.js")).unwrap(), "// in service");
 }
 
@@ -189,7 +221,7 @@ fn an_export_keeps_own_parameters_and_does_not_open_an_action() {
     let annotations = pairs(json!({ "web-export": true, "require-whisk-auth": null }));
     put("/actions/web", json!({ "exec": action("x")["exec"], "annotations": annotations }));
 
-    let report = user.json(&["export", "out"]);
+    let report = user.json(&["export", "out", "--omit", "canaries"]);
     let warning = "action web: the annotation require-whisk-auth is empty or not a secret; \
                    set the variable ACTION_WEB_REQUIRE_WHISK_AUTH before you deploy";
     assert_eq!(report["warnings"].as_array().unwrap()[1..], [warning], "{report}");
@@ -203,7 +235,7 @@ fn an_export_keeps_own_parameters_and_does_not_open_an_action() {
 }
 
 #[test]
-fn what_cannot_be_exported_is_reported() {
+fn what_cannot_be_exported_is_refused_or_reported() {
     let (node, mut user) = start(encrypting());
     let api = node.api();
     let put = |path: &str, body: Value| api.put(path, &body).expect(200);
@@ -221,7 +253,8 @@ fn what_cannot_be_exported_is_reported() {
     api.delete("/actions/deleted").expect(200);
     api.delete("/packages/gone").expect(200);
 
-    let finished = user.run(&["export", "out"]);
+    assert!(refusal(&user, &["export", "out", "--omit", "values"]).contains("`--omit entities,values,feeds`"));
+    let finished = user.run(&["export", "out", "--omit", "entities,values,feeds"]);
     let expected = [
         "package dangling was left out",
         "package db: the input password is encrypted; set the variable PACKAGE_DB_PASSWORD",
@@ -267,7 +300,7 @@ fn every_hidden_credential_of_a_feed_becomes_a_variable() {
     create_feed(&node.api(), "lasting", "s3/changes", inputs.clone());
     inputs["sessionToken"] = "hunter3".into();
     create_feed(&node.api(), "temporary", "s3/changes", inputs);
-    user.json(&["export", "out"]);
+    user.json(&["export", "out", "--omit", "positions"]);
     let manifest = fs::read_to_string(user.home().join("out/manifest.yaml")).unwrap();
     let variables: Vec<&str> = manifest.split("${TRIGGER_").skip(1).filter_map(|rest| rest.split('}').next()).collect();
     assert_eq!(variables, ["LASTING_SECRETACCESSKEY", "TEMPORARY_SECRETACCESSKEY", "TEMPORARY_SESSIONTOKEN"]);
@@ -312,7 +345,7 @@ fn names_from_the_host_stay_inside_the_folder() {
         "/web/whisk.system/apimgmt/getApi.http": { "apis": [{ "value": { "apidoc": { "basePath": "/../../up" } } }] },
     });
     let user = user_of_stand_in(routes.clone());
-    let finished = user.run(&["export", "out"]);
+    let finished = user.run(&["export", "out", "--omit", "entities"]);
     assert_eq!((finished.code, finished.stderr.matches("its name is not valid\n").count()), (0, 2), "{finished:#?}");
     let names = |path: &str| {
         let entries = fs::read_dir(user.home().join(path)).unwrap();

@@ -85,7 +85,8 @@ mod slow {
         let (node, user) = start(Options::default());
         let api = node.api();
         let export = |folder: &str| {
-            user.ok(&["export", folder]);
+            assert!(user.run(&["export", folder]).stderr.contains("`--omit pauses`"));
+            user.ok(&["export", folder, "--omit", "pauses"]);
             fs::read_to_string(user.home().join(folder).join("manifest.yaml")).unwrap()
         };
         deploy(&user, "schedule: {cron: 0 0 1 1 *, timezone: Asia/Tokyo}, retries: 2, env: {DB: up}");

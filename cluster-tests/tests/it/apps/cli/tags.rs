@@ -9,7 +9,9 @@ fn tags_are_set_kept_exported_and_cleared() {
     let user = ClientCommand::new(&node);
     let ok = |line: &str| user.ok(&line.split(' ').collect::<Vec<_>>());
     let tags = || user.json(&["app", "get", "shop"])["tags"].take();
-    let declare = |keys: &str| user.write("manifest.yaml", format!("apps: {{shop: {{source: shop, {keys}}}}}"));
+    let declare = |keys: &str| {
+        user.write("manifest.yaml", format!("project: {{name: tester}}\napps: {{shop: {{source: shop, {keys}}}}}"))
+    };
     user.write("shop/server.js", server("one"));
 
     ok("app deploy shop shop --tag gpu,eu");

@@ -50,7 +50,8 @@ fn a_rollout_fails_if_its_workers_do_not_fit_or_start() {
     assert_eq!(api.get("/tasks?app=shop").expect(200), json!([]), "the release command must not run");
     assert_eq!(wait_until_settled(&api, "shop", 2)["health"], "up");
 
-    let exported = ClientCommand::new(&node).run(&["export", "copy"]);
+    assert!(ClientCommand::new(&node).run(&["export", "copy"]).stderr.contains("`--omit workers`"));
+    let exported = ClientCommand::new(&node).run(&["export", "copy", "--omit", "workers"]);
     assert!(exported.stderr.contains("`whisp app scale shop worker=2`"), "{exported:#?}");
 }
 
