@@ -126,11 +126,9 @@ fn check_binding(node: &TestNode, s3: &SeaweedFs) {
 
     user.write("s3.json", with(s3.parameters(), json!({"secretAccessKey": {"secret": "S3"}})).to_string());
     assert_contains(
-        &user.run(&["package", "update", "photos", "-P", "s3.json"]).stderr,
-        "whisp trigger update uploaded",
+        &user.ok(&["package", "update", "photos", "-P", "s3.json"]),
+        "updated the feed of trigger uploaded",
     );
-    assert_contains(&user.run(&["trigger", "get", "uploaded"]).stderr, "another 'secretAccessKey'");
-    user.ok(&["trigger", "update", "uploaded"]);
     assert_eq!(user.run(&["trigger", "get", "uploaded"]).stderr, "");
 
     user.ok(&["action", "invoke", "photos/write", "-r", "-p", "key", "bound", "-p", "body", "by the rule"]);

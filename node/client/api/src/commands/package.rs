@@ -1,6 +1,7 @@
 //! `whisp package`.
 
-use protocol::annotations::FEED;
+mod feeds;
+
 use serde_json::{Value, json};
 use whisp_public_api::{bodies::dependents::Effect, settings::Annotated};
 
@@ -12,7 +13,7 @@ use super::{
     values::{Annotations, Assignments, Parameters, pairs},
 };
 use crate::{
-    Collection, Connection, Error, Method, Name, Reply, Scope,
+    Collection, Connection, Error, Method, Name, Scope,
     dependents::{Findings, Safeguard},
     name::DEFAULT_NAMESPACE,
     output::{self, bold, clean},
@@ -128,8 +129,8 @@ pub fn run(command: Command) -> Result<(), Error> {
             let meant = || super::suggest::entity(&target.client, Collection::Packages, &package);
             let reply =
                 reply.map_err(|error| super::suggest::add_to(error, meant).context("Binding creation failed"))?;
-            if overwrite && definition.parameters.is_some() {
-                warn_of_feeds(&target, &reply);
+            if let Some(given) = definition.parameters.as_ref().filter(|_| overwrite) {
+                feeds::apply(&target, &reply, given, false)?;
             }
             if target.json {
                 target.done("create", &reply)
@@ -155,37 +156,13 @@ impl Put {
         // An update may be that of a binding.
         let entity = if write == Write::Create { Annotated::Package } else { Annotated::Binding };
         let definition = Definition { publish, del_annotations, ..self.contents.definition(entity)? };
-        let changes_parameters = definition.parameters.is_some() || !removals.is_empty();
+        let given = definition.parameters.clone();
         removals.check(&target, &definition)?;
         let reply = removals.put(&target, write, definition)?;
-        if changes_parameters {
-            warn_of_feeds(&target, &reply);
+        if given.is_some() || !removals.is_empty() {
+            feeds::apply(&target, &reply, &given.unwrap_or_default(), !removals.is_empty())?;
         }
         target.written(write, &reply)
-    }
-}
-
-/// A feed copies the parameters of its binding when it is created or updated, so those written now do not reach it.
-fn warn_of_feeds(target: &Target, stored: &Reply) {
-    let is_binding = stored.json::<Value>().is_ok_and(|package| package["binding"]["name"].is_string());
-    if !is_binding {
-        return;
-    }
-    let triggers = match target.client.list::<Entity>(&Collection::Triggers.route(&target.name.namespace), 0, 0) {
-        Ok(triggers) => triggers,
-        Err(error) => {
-            return output::warning(format_args!("unable to look for feeds that use the binding: {error}"));
-        }
-    };
-    for trigger in triggers {
-        let Some(feed) = trigger.annotation::<String>(FEED).and_then(|feed| Name::parse(&feed).ok()) else { continue };
-        let is_own = feed.namespace == DEFAULT_NAMESPACE || feed.namespace == trigger.namespace;
-        if is_own && feed.package.as_ref() == Some(&target.name.entity) {
-            output::warning(format_args!(
-                "the feed of trigger '{0}' keeps its earlier parameters; `whisp trigger update {0}` applies the binding's",
-                trigger.name
-            ));
-        }
     }
 }
 
