@@ -43,7 +43,19 @@ async fn of_feed(
     let loss = |text: &str, remedy: String| {
         Some(Dependent::loss(Kind::Trigger, name, Reason::FeedPosition, text).with_remedy(remedy))
     };
-    Ok(match Reading::of(feeds, trigger).await? {
+    let reading = Reading::of(feeds, trigger).await?;
+    if reading.is_some()
+        && let Some(slot) = feeds.undroppable_slot(trigger).await?
+    {
+        return Ok(loss(
+            &format!(
+                "its feed cannot connect, so unread events would not fire, and the replication slot {slot} would stay and \
+                 retain the server's log"
+            ),
+            format!("start the server, or give `whisp trigger update {name}` the current password"),
+        ));
+    }
+    Ok(match reading {
         Some(Reading::Behind) => loss(
             "its feed has unread events, which would not fire",
             format!("wait until `whisp trigger get {name}` shows an active feed without lag"),

@@ -1,5 +1,6 @@
 //! `postgres/changes` against a real server.
 
+mod rotation;
 mod schema;
 mod slow;
 

@@ -3,16 +3,18 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use protocol::{Revision, document::Document};
+use protocol::{FullyQualifiedName, Revision, document::Document};
 use tokio::time::Instant;
-use whisp_base::{background::loops, backoff::Backoff, clock};
+use whisp_base::{background::loops, backoff::Backoff, clock, task::boxed};
 use whisp_cluster::documents::Versioned;
 
 use crate::{
+    Feeds,
     changes::PendingRelease,
     context::{Context, Unavailable},
-    secrets::Reference,
-    source::SourceError,
+    secrets::{self, Reference},
+    source::{Source, SourceError},
+    sources::postgres::Postgres,
     subscription::{Release, Stage},
 };
 
@@ -24,6 +26,27 @@ const MAX_REMOTE_PER_NAMESPACE: usize = 4;
 /// While there are releases, the interval for noticing deadlines, retries and changes of ownership.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+/// A server that takes longer to accept a connection counts as unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Feeds {
+    /// The replication slot of the feed of `trigger`, if a deletion could not drop it now. An open connection says nothing
+    /// about that, because it outlasts a change of the password.
+    ///
+    /// # Errors
+    /// [`Unavailable`].
+    #[boxed]
+    pub async fn undroppable_slot(&self, trigger: &FullyQualifiedName) -> Result<Option<String>, Unavailable> {
+        let key = trigger.to_string();
+        let loaded = self.context.read(move |context| context.load(&key)).await?;
+        let Some(loaded) = loaded.filter(|loaded| loaded.source.name() == Postgres.name()) else { return Ok(None) };
+        let (slot, probe) = Postgres::release_probe(loaded.feed);
+        let connect = self.context.connectors.update(loaded.source, &probe, "");
+        let connects = secrets::problem(&loaded.secrets).is_none()
+            && matches!(tokio::time::timeout(PROBE_TIMEOUT, connect).await, Ok(Ok(())));
+        Ok((!connects).then_some(slot))
+    }
+}
 
 #[derive(Default)]
 struct Releaser {

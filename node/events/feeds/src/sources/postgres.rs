@@ -46,7 +46,20 @@ use crate::source::{
 /// In the configuration of an UPDATE, the `tables` that the feed had.
 const PREVIOUS_TABLES: &str = "previousTables";
 
+/// In the configuration of an update, asks only whether the server accepts a connection.
+const ONLY_CONNECT: &str = "onlyConnect";
+
 pub struct Postgres;
+
+impl Postgres {
+    /// The name of the slot of `feed`, and a feed whose update succeeds if a release could connect, and changes nothing.
+    pub(crate) fn release_probe(mut feed: Feed) -> (String, Feed) {
+        // A connector of release 0.7 ignores the request, and leaves a publication with the same tables as it is.
+        feed.config[PREVIOUS_TABLES] = feed.config["tables"].clone();
+        feed.config[ONLY_CONNECT] = true.into();
+        (object_name(&feed), feed)
+    }
+}
 
 impl Source for Postgres {
     fn name(&self) -> &'static str {
@@ -124,6 +137,9 @@ impl Connector for Postgres {
     }
 
     async fn update(&self, feed: &Feed, _position: &Position) -> Result<(), SourceError> {
+        if feed.config[ONLY_CONNECT] == true {
+            return open_for_release(feed).await.map(drop);
+        }
         let previous: Vec<String> = serde_json::from_value(feed.config[PREVIOUS_TABLES].clone()).unwrap_or_default();
         Ok(publication::apply(&Session::open(feed).await?, &previous).await?)
     }
@@ -134,17 +150,21 @@ impl Connector for Postgres {
     }
 
     async fn release(&self, feed: &Feed) -> Result<(), SourceError> {
-        let session = match Session::open(feed).await {
-            // Dropping a database drops its slots and publications.
-            Err(error) if error.is(&SqlState::INVALID_CATALOG_NAME) => return Ok(()),
-            session => session?,
-        };
+        let Some(session) = open_for_release(feed).await? else { return Ok(()) };
         Slot(&session).drop().await?;
         Ok(publication::drop(&session).await?)
     }
 
     fn needs_release(&self) -> bool {
         true
+    }
+}
+
+/// `None` if the database is gone, which has dropped its slots and publications.
+async fn open_for_release(feed: &Feed) -> Result<Option<Session>, SourceError> {
+    match Session::open(feed).await {
+        Err(error) if error.is(&SqlState::INVALID_CATALOG_NAME) => Ok(None),
+        session => Ok(Some(session?)),
     }
 }
 
