@@ -29,6 +29,15 @@ fn web_error(record: &Value) -> Option<&Value> {
 }
 
 #[test]
+fn a_repeated_header_keeps_all_its_values() {
+    let site = strict_site("web-strict-headers");
+    let sent = [("X-Tag", "a"), ("x-tag", "b"), ("Cookie", "a=1"), ("Cookie", "b=2")];
+    let all = [&sent[..], &[("Authorization", "Bearer first"), ("Authorization", "Bearer last")]].concat();
+    let headers = site.send("GET", "default/strict.json", &all, None).ok()["__ow_headers"].take();
+    assert_eq!([&headers["x-tag"], &headers["cookie"], &headers["authorization"]], ["a, b", "a=1; b=2", "Bearer last"]);
+}
+
+#[test]
 fn every_failure_is_a_500_that_reveals_nothing() {
     let site = strict_site("web-strict-failures");
     let exception = json!({"message": "secret", "stack": "at secret"});

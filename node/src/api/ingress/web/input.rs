@@ -19,7 +19,10 @@ use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::{AdmittedInput, Authenticator},
 };
-use whisp_invoke::{media_type::MediaType, web::CONTEXT_ARGUMENTS};
+use whisp_invoke::{
+    media_type::MediaType,
+    web::{CONTEXT_ARGUMENTS, Rules},
+};
 
 use super::{
     Forwarded,
@@ -27,7 +30,7 @@ use super::{
 };
 use crate::api::{
     ingress::cookies,
-    request::extract::header_members,
+    request::extract::{all_values, header_members},
     transport::{
         compression::original_condition,
         headers::folded_name,
@@ -125,6 +128,8 @@ impl Input<'_> {
         payload.string(METHOD, &self.method.to_ascii_lowercase());
         let mut headers = ObjectWriter::new(String::with_capacity(256));
         for (name, value) in header_members(self.request.headers()) {
+            let joined = (target.rules == Rules::Strict).then(|| all_values(self.request.headers(), name)).flatten();
+            let value = joined.map_or(value, Into::into);
             match content {
                 _ if name == "authorization" && keys.has_key(value.as_bytes()) => {}
                 // Viewers must not learn the token from a function that logs its arguments.
