@@ -7,8 +7,9 @@
 mod changes;
 #[cfg(test)]
 mod tests;
+mod trimming;
 
-use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
+use std::{collections::HashMap, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -132,7 +133,7 @@ impl TrailWriter {
         let prefix = prefix(actor.namespace.as_ref());
         if self.count(&prefix) {
             let trail = prefix.clone();
-            let ops = groups.read_trails(move |meta| excess(meta, &trail)).await?;
+            let ops = groups.read_trails(move |meta| trimming::trim(meta, &trail)).await?;
             if !ops.is_empty() {
                 groups.propose_meta(MetaCommand::Write(MetaTxn { conditions: Vec::new(), ops })).await?;
             }
@@ -200,18 +201,6 @@ impl Groups {
 
 fn prefix(namespace: Option<&EntityName>) -> String {
     format!("{}/", namespace.map_or("", EntityName::as_str))
-}
-
-/// Deletes the oldest entries of a trail that has more than [`KEPT`].
-fn excess(meta: &MetaReader, prefix: &str) -> Result<Vec<MetaOp>, StoreError> {
-    let mut entries = Vec::new();
-    meta.visit_documents(Table::AUDIT, prefix, &mut |key, stored| {
-        entries.push((stored.revision, key));
-        ControlFlow::Continue(())
-    })?;
-    entries.sort_unstable();
-    let count = entries.len().saturating_sub(KEPT).min(MAX_TRIMMED);
-    Ok(entries[..count].iter().map(|(_, key)| Entry::delete(key)).collect())
 }
 
 fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {

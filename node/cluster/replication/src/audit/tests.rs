@@ -38,17 +38,25 @@ fn keys(groups: &Groups, prefix: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flood_evicts_only_the_oldest_entries_of_its_own_trail() {
+async fn a_flood_evicts_only_the_oldest_entries_of_its_own_author_and_trail() {
     let dir = tempfile::tempdir().unwrap();
     let groups = start(dir.path(), FeatureLevel::NEWEST).await;
     for namespace in ["", "ab"] {
         assert!(write(&groups, namespace, vec![]).await);
     }
     let text = String::new;
-    let old = Entry { time: u64::MAX, who: text(), key: None, from: text(), request: text(), changes: vec![] };
-    for (age, count) in [("oldest", TRIM_INTERVAL as usize + 7), ("newer", KEPT - TRIM_INTERVAL as usize)] {
-        let ops = (0..count).map(|n| old.put(&format!("a/{age}{n}"))).collect();
-        groups.write_if(vec![], ops).await.unwrap().unwrap();
+    for (age, who, key, count) in [
+        ("other-user", "user:bob", None, 1),
+        ("other-key", "user:ada", Some("ci"), 1),
+        ("oldest", "user:ada", None, TRIM_INTERVAL as usize + 7),
+        ("newer", "user:ada", None, KEPT - TRIM_INTERVAL as usize - 2),
+    ] {
+        let (who, key) = (who.to_owned(), key.map(str::to_owned));
+        let old = Entry { time: u64::MAX, who, key, from: text(), request: text(), changes: vec![] };
+        // One write of them all can outlast a proposal's timeout.
+        for ops in Vec::from_iter((0..count).map(|n| old.put(&format!("a/{age}{n}")))).chunks(500) {
+            groups.write_if(vec![], ops.to_vec()).await.unwrap().unwrap();
+        }
     }
     assert!(write(&groups, "a", vec![]).await);
     assert_eq!(keys(&groups, "a/").len(), KEPT + 1);
@@ -56,7 +64,10 @@ async fn a_flood_evicts_only_the_oldest_entries_of_its_own_trail() {
     futures_util::future::join_all(flood).await;
     assert_eq!(keys(&groups, "a/").len(), KEPT + TRIM_INTERVAL as usize);
     assert!(write(&groups, "a", vec![]).await);
-    assert_eq!(["a/", "a/oldest", "ab/", "/"].map(|prefix| keys(&groups, prefix).len()), [KEPT + 1, 0, 1, 1]);
+    assert_eq!(
+        ["a/", "a/oldest", "a/other", "ab/", "/"].map(|prefix| keys(&groups, prefix).len()),
+        [KEPT + 1, 0, 2, 1, 1]
+    );
     groups.shutdown().await;
 }
 
