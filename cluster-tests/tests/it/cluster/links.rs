@@ -20,7 +20,8 @@ fn start(network: &Network) -> Cluster {
 
 /// The same, before the upgrade from level 6 is finalized.
 fn start_unfinalized(network: &Network) -> Cluster {
-    let mut cluster = Fixture::of_level(6).opened_with(with_config(RELAXED)).start_cluster_on(&network.hosts()[0]);
+    let options = with_config(&format!("activations.retention = '7d'\n{RELAXED}"));
+    let mut cluster = Fixture::of_level(6).opened_with(options).start_cluster_on(&network.hosts()[0]);
     cluster.shards = cluster.nodes[0].status()["preferred_leaders"].as_object().unwrap().len();
     network.hosts()[1..3].iter().for_each(|host| cluster.launch_on(host).wait_ready());
     cluster.settle();
