@@ -209,7 +209,7 @@ impl Reader<'_> {
             if let Err(cause) = settings::check_variable(key).and_then(|()| reserved::check_for_app(key)) {
                 self.error(at, with_keys(&cause));
             }
-            let param = self.context.params.get_mut(key).map(|param| as_text(param.take()));
+            let param = self.overrides.param(&mut self.context.params, key).map(|param| as_text(param.take()));
             if let Some(text) = param.or_else(|| self.string(Some(value))) {
                 variables.insert(key.clone(), Input { value: Value::String(text), init: true });
             }
