@@ -63,7 +63,7 @@ fn the_deployment_file_is_named_and_compared_with_wskdeploys() {
     let manifest = ["-m", "fn/manifest.yaml"];
     check(&manifest, None, None);
     user.write("deployment.yml", "packages: {p: }");
-    check(&manifest, None, Some("deployment.yml: this file does not apply"));
+    assert!(user.fails(1, &["deploy", "-m", "fn/manifest.yaml"]).contains("deployment.yml: this file does not apply"));
     user.write("fn/deployment.yaml", "packages: {p: }");
     check(&manifest, Some("fn/deployment.yaml"), Some("wskdeploy would read `deployment.yml`"));
     check(&["-m", "fn/manifest.yaml", "-d", "fn/deployment.yaml"], Some("fn/deployment.yaml"), None);

@@ -78,14 +78,12 @@ impl Command {
     }
 }
 
-/// Warns of a change that will not last.
+/// Warns of a change that conflicts with the manifest.
 fn warn_if_in_manifest<'a>(target: &Target, variables: impl Iterator<Item = &'a String>) -> Result<(), Error> {
     let annotations = target.open()?.2.annotation_map();
     let marker = Marker::read(annotations.get(MARKER));
     for name in variables.filter(|name| marker.owns_variable(name)) {
-        output::warning(format_args!(
-            "the next `whisp deploy` undoes this, unless you also change {name} in the manifest"
-        ));
+        output::warning(format_args!("`whisp deploy` is refused until you also change {name} in the manifest"));
     }
     Ok(())
 }

@@ -168,6 +168,9 @@ impl Reader<'_> {
         target: fn(String) -> Target,
     ) -> Cow<'n, Entry> {
         let mut entry = Cow::Borrowed(entry);
+        if self.overrides.sections.values().all(|section| section.settings.is_empty()) {
+            return entry;
+        }
         let target = target(in_package(package, &self.name(&entry)));
         if let Some(section) = self.overrides.sections.get_mut(&target).filter(|section| !section.settings.is_empty()) {
             merge(&mut entry.to_mut().value, std::mem::take(&mut section.settings), &MERGED_SETTINGS);
