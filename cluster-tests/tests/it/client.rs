@@ -9,7 +9,7 @@ mod events;
 mod host_lists;
 mod maps;
 mod messages;
-mod other_hosts;
+pub(crate) mod other_hosts;
 mod packages;
 mod settings;
 mod shell;

@@ -24,6 +24,7 @@ mod containers;
 mod crash;
 mod dashboard;
 mod delayed_calls;
+mod dependents;
 mod dev_script;
 mod disk;
 mod docker;

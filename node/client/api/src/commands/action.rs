@@ -19,7 +19,7 @@ use super::{
     listing::List,
     update::Removals,
 };
-use crate::{Collection, Connection, Error};
+use crate::{Collection, Connection, Error, dependents::Safeguard};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -75,6 +75,8 @@ The map continues if this command ends. `whisp map` shows, cancels and reruns it
         /// The action, as [/NAMESPACE/][PACKAGE/]NAME
         name: String,
         #[command(flatten)]
+        safeguard: Safeguard,
+        #[command(flatten)]
         connection: Connection,
     },
     /// List the actions of a namespace or a package
@@ -95,7 +97,10 @@ pub fn run(command: Command) -> Result<(), Error> {
         Command::Map(map) => map.run(),
         Command::Stream(stream) => stream.run(),
         Command::Get(get) => get.run(),
-        Command::Delete { name, connection } => Target::new(&connection, Collection::Actions, &name)?.delete(),
+        Command::Delete { name, safeguard, connection } => {
+            let target = Target::new(&connection, Collection::Actions, &name)?;
+            if target.permits_deletion(safeguard)? { target.delete() } else { Ok(()) }
+        }
         Command::List(list) => list.run(Collection::Actions),
     }
 }
