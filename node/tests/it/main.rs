@@ -24,6 +24,7 @@ mod packages;
 mod proxies;
 mod public_paths;
 mod reference;
+mod removals;
 mod sequences;
 mod settings;
 mod store_levels;
