@@ -16,6 +16,7 @@ mod maps;
 mod processes;
 mod shop;
 mod slow;
+mod state;
 mod tasks;
 mod team;
 mod tls;
