@@ -132,7 +132,6 @@ impl Exporter<'_> {
             for (kind, text) in leftovers::find(self.host, &self.named)? {
                 self.lose(kind, text);
             }
-            self.omissions.extend(leftovers::activity(self.host, &self.named)?);
             omissions::check(&self.omissions, accepted)?;
             // Under another name, deploying the export here would take the entities away from their project.
             project_name = self.projects.pop_first().filter(|_| self.projects.is_empty()).unwrap_or(project_name);

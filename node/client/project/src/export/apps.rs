@@ -19,7 +19,7 @@ use whisp_plan::{
     settings::{NATIVE, NO_BUILD},
 };
 
-use super::{Exporter, values::set_build_inputs};
+use super::{Exporter, Omission, values::set_build_inputs};
 use crate::{
     EntityKind, Error,
     app::{completeness::TEMPORARY_DATA, hosts::Hosts, ingress, processes, scale, settings::check_variable, tags},
@@ -66,7 +66,10 @@ impl Exporter<'_> {
         if !processes.workers.is_empty()
             && let Some(command) = scale::command_for_copy(self.host, name)?
         {
-            self.warnings.push(format!("{owner}: a copy starts no workers; after deploying it, run `{command}`"));
+            self.lose(
+                Omission::Workers,
+                format!("{owner}: a copy starts no workers; after deploying it, run `{command}`"),
+            );
         }
         let hosts: Vec<String> = Hosts::read(self.host)?.of(name).map(|claim| claim.host.clone()).collect();
         if has_web {
@@ -83,14 +86,16 @@ impl Exporter<'_> {
             entry.set("tags", required.iter().map(|tag| escape(tag)).collect::<Vec<_>>());
             stored.annotations.retain(|annotation| annotation.key != tags::ANNOTATION);
         }
-        entry.section("schedules", super::schedules::of_app(self.host, name, &mut self.warnings)?);
+        entry.section("schedules", self.app_schedules(name)?);
 
         let (mut variables, mut limits) = (Mapping::default(), Mapping::default());
         let inherited: Vec<Parameter> = inherited.iter().map(Parameter::as_variable).collect();
         for parameter in stored.parameters.iter().filter(|parameter| !inherited.contains(parameter)) {
             match (check_variable(&parameter.key), &parameter.encryption) {
-                (Err(cause), _) => self.warnings.push(format!("{owner}: {} was left out: {cause}", parameter.key)),
-                (_, Some(_)) => variables.set(&parameter.key, self.variable(&owner, &parameter.key, "is encrypted")),
+                (Err(cause), _) => {
+                    self.lose(Omission::Values, format!("{owner}: {} was left out: {cause}", parameter.key))
+                }
+                (_, Some(_)) => variables.set(&parameter.key, self.encrypted(&owner, &parameter.key)),
                 (_, None) => variables.set(&parameter.key, escape(&as_text(parameter.json()))),
             }
         }

@@ -34,19 +34,12 @@ pub(super) fn find(host: &Host, named: &Named) -> Result<Vec<(Omission, String)>
             found.push((Omission::Hosts, format!("the host name {name} is left out: it leads to no app")));
         }
     }
-    for (kind, collection, member, known, noun, cause) in [
-        (Omission::Secrets, "secrets", "name", &named.secrets, "secret", "nothing in the export names it"),
-        (
-            Omission::Notifications,
-            "notifications",
-            "name",
-            &BTreeSet::new(),
-            "notification target",
-            "its URL is secret",
-        ),
+    for (kind, collection, known, noun, cause) in [
+        (Omission::Secrets, "secrets", &named.secrets, "secret", "nothing in the export names it"),
+        (Omission::Notifications, "notifications", &BTreeSet::new(), "notification target", "its URL is secret"),
     ] {
         let listed = read(host, &route(collection))?;
-        let names = listed.as_array().into_iter().flatten().filter_map(|entry| entry[member].as_str());
+        let names = listed.as_array().into_iter().flatten().filter_map(|entry| entry["name"].as_str());
         let unknown = names.filter(|name| !known.contains(*name));
         found.extend(unknown.map(|name| (kind, format!("the {noun} {name} is left out: {cause}"))));
     }
@@ -57,27 +50,6 @@ pub(super) fn find(host: &Host, named: &Named) -> Result<Vec<(Omission, String)>
     ] {
         if let Some(count @ 1..) = read(host, &route)?[member].as_u64() {
             found.push((kind, format!("{what} are left out ({count})")));
-        }
-    }
-    Ok(found)
-}
-
-/// The pauses and the counts of workers. The export of their entities has already warned of them.
-pub(super) fn activity(host: &Host, named: &Named) -> Result<Vec<(Omission, String)>, Error> {
-    let mut found = Vec::new();
-    let schedules = read(host, &Route::new(["namespaces", &host.namespace, "schedules"]))?;
-    let paused = schedules.as_array().into_iter().flatten().filter(|schedule| schedule["state"] == "paused");
-    for name in paused.filter_map(|schedule| schedule["name"].as_str()) {
-        found.push((Omission::Pauses, format!("the pause of the schedule {name} is left out, so a copy of it runs")));
-    }
-    for app in &named.apps {
-        let scale = read(host, &crate::host::route("scales", &host.own(app)))?;
-        let runs = |workers: &Value| workers["count"] != 0 && workers["command"].is_string();
-        if scale["workers"].as_object().is_some_and(|types| types.values().any(runs)) {
-            found.push((
-                Omission::Workers,
-                format!("the counts of the workers of {app} are left out, so a copy runs none"),
-            ));
         }
     }
     Ok(found)

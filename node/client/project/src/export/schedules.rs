@@ -6,7 +6,7 @@ use whisp_client::commands::activation::time::duration;
 use whisp_cron::AppSchedule;
 use whisp_public_api::bodies::schedules::AppScheduleStatus;
 
-use super::Exporter;
+use super::{Exporter, Omission};
 use crate::{
     EntityKind, Error,
     app::schedule,
@@ -36,9 +36,43 @@ impl Exporter<'_> {
         let Some(entry) = self.exported_action(&function) else { return Ok(false) };
         entry.set("schedule", timezone.map_or(json!(cron), |zone| json!({ "cron": cron, "timezone": zone })));
 
-        self.warnings.extend(running.is_paused.then(|| pause_warning(&format!("action {function}"))));
+        if running.is_paused {
+            self.lose_pause(&format!("action {function}"));
+        }
         self.omitted.extend(function_schedule::ids(&function));
         Ok(true)
+    }
+
+    pub(super) fn app_schedules(&mut self, app: &str) -> Result<Mapping, Error> {
+        let mut schedules = Mapping::default();
+        for AppScheduleStatus { schedule: AppSchedule { name, settings }, paused, .. } in
+            schedule::read_with_pauses(self.host, app)?
+        {
+            if paused {
+                self.lose_pause(&format!("schedule {app}:{name}"));
+            }
+            let mut entry = Mapping::default();
+            entry.set("cron", settings.cron);
+            entry.set("command", settings.command);
+            if let Some(zone) = settings.timezone {
+                entry.set("timezone", zone);
+            }
+            if let Some(timeout_ms) = settings.timeout_ms {
+                entry.set("timeout", duration(timeout_ms));
+            }
+            if settings.retries > 0 {
+                entry.set("retries", settings.retries);
+            }
+            schedules.nest(&name, entry);
+        }
+        Ok(schedules)
+    }
+
+    pub(super) fn lose_pause(&mut self, owner: &str) {
+        self.lose(
+            Omission::Pauses,
+            format!("{owner}: a manifest cannot hold the pause of a schedule, so a copy of it runs"),
+        );
     }
 
     fn exported_action(&mut self, name: &str) -> Option<&mut Mapping> {
@@ -62,31 +96,4 @@ fn has_only_own_rule(host: &Host, trigger: &str, function: &str) -> Result<bool,
         && rule.status == "active"
         && host::rule_target(&rule.trigger) == Some(trigger)
         && host::rule_target(&rule.action) == Some(host.own(function)))
-}
-
-pub(super) fn pause_warning(owner: &str) -> String {
-    format!("{owner}: a manifest cannot hold the pause of a schedule, so a copy of it runs")
-}
-
-pub(super) fn of_app(host: &Host, app: &str, warnings: &mut Vec<String>) -> Result<Mapping, Error> {
-    let mut schedules = Mapping::default();
-    for AppScheduleStatus { schedule: AppSchedule { name, settings }, paused, .. } in
-        schedule::read_with_pauses(host, app)?
-    {
-        warnings.extend(paused.then(|| pause_warning(&format!("schedule {app}:{name}"))));
-        let mut entry = Mapping::default();
-        entry.set("cron", settings.cron);
-        entry.set("command", settings.command);
-        if let Some(zone) = settings.timezone {
-            entry.set("timezone", zone);
-        }
-        if let Some(timeout_ms) = settings.timeout_ms {
-            entry.set("timeout", duration(timeout_ms));
-        }
-        if settings.retries > 0 {
-            entry.set("retries", settings.retries);
-        }
-        schedules.nest(&name, entry);
-    }
-    Ok(schedules)
 }

@@ -122,7 +122,9 @@ impl Exporter<'_> {
         if running.inputs.contains_key("maxTriggers") {
             self.lose(Omission::Positions, format!("{owner}: the count towards maxTriggers starts at 0 again"));
         }
-        self.warnings.extend(running.is_paused.then(|| super::schedules::pause_warning(owner)));
+        if running.is_paused {
+            self.lose_pause(owner);
+        }
         if running.is_stream {
             let certificates = "add any certificates that its inputs lack";
             self.lose(Omission::Positions, format!("{owner}: the feed's position is not exported; {certificates}"));

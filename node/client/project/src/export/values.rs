@@ -28,7 +28,7 @@ impl Exporter<'_> {
         let mut inputs = Mapping::default();
         for parameter in stored.parameters.iter().filter(|parameter| !inherited.contains(parameter)) {
             let value = match parameter.encryption {
-                Some(_) => Some(self.variable(owner, &parameter.key, "is encrypted")),
+                Some(_) => Some(self.encrypted(owner, &parameter.key)),
                 None => self.value(owner, parameter),
             };
             if let Some(value) = value {
@@ -92,8 +92,8 @@ impl Exporter<'_> {
     }
 
     /// A variable in place of an encrypted input. Hosts encrypt all inputs alike, so its user may not expect to lose it.
-    pub(super) fn variable(&mut self, owner: &str, key: &str, cause: &str) -> Value {
-        let (variable, text) = self.new_variable(owner, "input", key, cause);
+    pub(super) fn encrypted(&mut self, owner: &str, key: &str) -> Value {
+        let (variable, text) = self.new_variable(owner, "input", key, "is encrypted");
         self.lose(Omission::Values, text);
         variable
     }
