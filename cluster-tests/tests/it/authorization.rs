@@ -91,12 +91,17 @@ fn api_table() -> Vec<Row> {
         ("POST", "~/canaries/{actionName}", json!({ "decision": "promote" }), OWNER),
         ("POST", "~/restarts/{actionName}", json!({}), OWNER),
         ("PUT", "~/checks/{actionName}", action(), OWNER),
+        ("GET", "~/rollbacks/{actionName}", none(), OWNER),
+        ("PUT", "~/last-deployments/{projectKey}", json!({}), owner(204)),
+        ("GET", "~/last-deployments/{projectKey}", none(), OWNER),
+        ("DELETE", "~/last-deployments/{projectKey}", none(), owner(204)),
         ("GET POST DELETE", "~/versions/{actionName}", json!({}), OWNER),
         ("PUT", "~/actions/{packageName}/{actionName}?overwrite=true&canary=10", action(), OWNER),
         ("PUT GET", "~/canaries/{packageName}/{actionName}", json!({ "weight": 50 }), OWNER),
         ("POST", "~/canaries/{packageName}/{actionName}", json!({ "decision": "abort" }), OWNER),
         ("POST", "~/restarts/{packageName}/{actionName}", json!({}), OWNER),
         ("PUT", "~/checks/{packageName}/{actionName}", action(), OWNER),
+        ("GET", "~/rollbacks/{packageName}/{actionName}", none(), OWNER),
         ("GET POST DELETE", "~/versions/{packageName}/{actionName}", json!({}), OWNER),
         ("GET", "~/actions", none(), OWNER),
         ("GET", "~/actions/{packageName}/", none(), OWNER),
@@ -415,6 +420,7 @@ fn prepare(node: &TestNode, other: &str) -> Vec<(&'static str, String)> {
         // Of the text `1`.
         ("{sha256}", "6b86b273ff34fce19d6b804eff5a3f5747ada4eaa22f1d49c01e52ddb7875b4b"),
         ("{secretName}", "S"),
+        ("{projectKey}", "p"),
         ("{entityName}", "a"),
     ];
     let fixed = fixed.into_iter().map(|(name, value)| (name, value.to_owned()));

@@ -22,6 +22,7 @@ pub(super) mod hosts;
 pub(super) mod incidents;
 pub(super) mod keys;
 pub(super) mod kv;
+pub(super) mod last_deployments;
 pub(super) mod logs;
 pub(super) mod lookup;
 pub(super) mod maps;

@@ -6,6 +6,7 @@
 
 mod delayed;
 mod events;
+mod history;
 mod jobs;
 mod maps;
 mod purge;

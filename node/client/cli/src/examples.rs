@@ -11,6 +11,8 @@ const EXAMPLES: &[&str] = &[
     "deploy",
     "deploy --dry-run",
     "deploy --project ./shop --prune",
+    "rollback",
+    "rollback --dry-run",
     "undeploy --dry-run",
     "export ./backup",
     "app list --json",

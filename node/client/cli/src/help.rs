@@ -33,7 +33,7 @@ for most refusals, such as 148 for 404.";
 const CLIENT_GROUPS: [(&str, &[&str]); 2] = [
     (
         "Develop a project",
-        &["init", "dev", "deploy", "undeploy", "export", "app", "schedule", "secret", "notify", "state"],
+        &["init", "dev", "deploy", "rollback", "undeploy", "export", "app", "schedule", "secret", "notify", "state"],
     ),
     (
         "Work with a namespace (compatible with wsk)",

@@ -100,7 +100,7 @@ mod tests {
             ("tail", "logs --follow"),
             ("actoin list", "action"),
             ("action lst", "action list"),
-            ("rollback", "action rollback, app rollback"),
+            ("restart", "action restart, app restart"),
             ("create trigger", "trigger create"),
             ("rule tail", ""),
             ("banana", ""),

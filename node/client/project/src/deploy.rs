@@ -19,6 +19,7 @@
 //! | `removal` | Plans deletions |
 //! | `apply` | Executes a plan, after `load_checks` has initialized its functions |
 //! | `restore`, `interruption` | Undo a deployment that has failed or was interrupted |
+//! | `stamp`, `record`, `rollback` | Note what a deployment replaces, and `whisp rollback` |
 //! | `step`, `report` | The requests of a change, and how changes are shown |
 
 mod advice;
@@ -44,9 +45,11 @@ mod lock;
 mod manual_changes;
 mod plan;
 mod purged;
+mod record;
 mod removal;
 mod report;
 mod restore;
+pub(crate) mod rollback;
 mod runtimes;
 mod schedules;
 mod stamp;
@@ -172,6 +175,8 @@ struct Plan {
     unchanged: usize,
     /// Like `unchanged`, but a trigger and its feed count separately, as they do when they change.
     unchanged_with_feeds: usize,
+    /// Set if `whisp rollback` is to know of the deployment.
+    recorder: Option<record::Recorder>,
     warnings: Vec<String>,
     /// What depends on the entities that the steps change.
     findings: Findings,

@@ -70,6 +70,11 @@ pub enum Command {
     /// The whole project is validated before anything changes, and only what differs from the host is written. The
     /// manifest has the format of wskdeploy.
     Deploy(deploy::command::DeployArguments),
+    /// Restore the functions and apps that a project's last deployment has replaced
+    ///
+    /// Everything is checked before anything changes. A deployment that has changed anything else needs --force, and
+    /// those changes stay.
+    Rollback(deploy::rollback::RollbackArguments),
     /// Delete what a project's manifest.yaml declares
     ///
     /// A package that holds other actions is kept, and so is an entity that another project deployed last.
@@ -100,6 +105,7 @@ impl Command {
             Self::Init(arguments) => init::run(arguments),
             Self::Dev(arguments) => dev::run(arguments, local_node),
             Self::Deploy(arguments) => deploy::command::deploy(arguments),
+            Self::Rollback(arguments) => deploy::rollback::run(arguments),
             Self::Undeploy(arguments) => deploy::command::undeploy(arguments),
             Self::Export(arguments) => export::run(arguments),
         }

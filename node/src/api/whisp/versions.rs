@@ -76,6 +76,14 @@ pub async fn rollback(call: &Call, name: FullyQualifiedName, body: &mut Body) ->
     Ok(respond::ok(&rolled_back.versions))
 }
 
+/// `GET …/rollbacks/[{package}/]{name}?version=&force=`: 200 the rollback would be accepted · otherwise its refusal.
+pub async fn check_rollback(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    call.check_home(&name).await?;
+    let request = Rollback { to: pinned_version(call)?, force: call.query.boolean("force", false)? };
+    call.state.entities.check_rollback(name, request).await?;
+    Ok(respond::ok(&serde_json::json!({})))
+}
+
 /// 200 the canary · 409 no earlier version.
 pub async fn set_canary(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;

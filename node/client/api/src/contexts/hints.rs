@@ -29,7 +29,9 @@ pub(crate) fn note_key(key: &str) {
 pub(crate) fn with_context(message: &str) -> String {
     let mut message = message.to_owned();
     if let Some(stage) = STAGE.get() {
-        message = add_flag(&message, &format!("--stage {stage}"), |words| matches!(words, ["deploy" | "undeploy", ..]));
+        message = add_flag(&message, &format!("--stage {stage}"), |words| {
+            matches!(words, ["deploy" | "rollback" | "undeploy", ..])
+        });
     }
     if let Some(((context, _), takes_context)) = SELECTED.get().zip(TAKES_CONTEXT.get()) {
         message = add_flag(&message, &format!("--context {context}"), *takes_context);

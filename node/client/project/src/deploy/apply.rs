@@ -57,9 +57,11 @@ impl<'a> Execution<'a> {
         let total = self.plan.steps.len();
         let writes = self.plan.steps.iter().take_while(|step| step.change.operation != Operation::Delete).count();
         if let Err(error) = self.check(project).and_then(|()| self.run_until(writes)) {
-            self.journal.restore(self.host, &self.plan.steps, self.interruption);
+            let left = self.journal.restore(self.host, &self.plan.steps, self.interruption);
+            self.plan.recorder.iter().for_each(|recorder| recorder.withdraw(self.host, &left));
             return Err(error);
         }
+        self.plan.recorder.iter().for_each(|recorder| recorder.finish(self.host, &self.plan.steps));
         // A deletion cannot be undone, so from here on the new project stays.
         let deleted = self.run_until(total);
         if deleted.is_err() && self.plan.safety != Safety::None {
@@ -111,6 +113,9 @@ impl<'a> Execution<'a> {
 
     fn run_until(&mut self, end: usize) -> Result<(), Error> {
         let total = self.plan.steps.len();
+        if let Some(recorder) = &mut self.plan.recorder {
+            recorder.begin(self.host, &self.plan.steps)?;
+        }
         for step in &mut self.plan.steps[self.done..end] {
             let (operation, subject) = (step.change.operation, step.subject());
             if !self.interruption.begin_change(&subject) {

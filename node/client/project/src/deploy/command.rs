@@ -102,7 +102,8 @@ pub(crate) fn deploy(
         let mut plan = Plan::deployment(host, &project, &options)?;
         plan.warnings.extend(advice::warnings(host, &project, &plan)?);
         if is_applied && !whisp_client::platform::is_wsk() {
-            super::stamp::add(&project, &mut plan.steps);
+            let id = super::stamp::add(&project, &mut plan.steps);
+            plan.recorder = Some(super::record::Recorder::new(host, &project, id));
         }
         Ok(plan)
     })?;

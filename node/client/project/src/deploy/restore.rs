@@ -71,9 +71,9 @@ impl Journal {
         }
     }
 
-    /// Reports each entity on stderr.
-    pub fn restore(mut self, host: &Host, steps: &[Step], interruption: &Interruption) {
-        let steps_of = |id: &Id| -> Vec<&Step> {
+    /// Reports each entity on stderr. Returns the steps that stay in effect, or may.
+    pub fn restore<'a>(mut self, host: &Host, steps: &'a [Step], interruption: &Interruption) -> Vec<&'a Step> {
+        let steps_of = |id: &Id| -> Vec<&'a Step> {
             steps.iter().filter(|step| !step.sent().is_empty() && unit_of(step) == *id).collect()
         };
         self.entries.retain(|entry| !steps_of(&entry.id).is_empty());
@@ -82,6 +82,7 @@ impl Journal {
         self.entries.sort_by_key(|entry| !matches!(entry.before, Ok(Snapshot::Package(Some(_)))));
 
         let (mut has_restored, mut left, mut is_reachable) = (false, Vec::new(), true);
+        let mut in_effect: Vec<&Step> = steps.iter().filter(|step| !step.sent().is_empty()).collect();
         for Entry { id, subject, before } in self.entries {
             is_reachable = is_reachable && answers(host);
             if !is_reachable {
@@ -92,6 +93,7 @@ impl Journal {
             match before.and_then(|before| before.restore(host, &id.1, &steps)) {
                 Ok(undone) => {
                     steps.iter().for_each(|step| interruption.undone(&step.subject()));
+                    in_effect.retain(|step| unit_of(step) != id);
                     has_restored |= undone != Undone::Nothing;
                     undone.report(&subject);
                 }
@@ -102,6 +104,7 @@ impl Journal {
         if has_restored && left.is_empty() {
             output::stderr_line("The project is as it was before this deployment.");
         }
+        in_effect
     }
 }
 

@@ -86,6 +86,12 @@ routes! {
         POST RollBack: Deployer, Audited, Relayed;
         DELETE DeleteVersions: Deployer, Audited, Local;
     }
+    "/rollbacks/{action}" { GET CheckRollback: Viewer, Unaudited, Relayed; }
+    "/last-deployments/{projectKey}" {
+        GET GetLastDeployment: Viewer, Unaudited, Local;
+        PUT PutLastDeployment: Deployer, Audited, Local;
+        DELETE DeleteLastDeployment: Deployer, Audited, Local;
+    }
     "/canaries/{action}" {
         GET GetCanary: Viewer, Unaudited, Local;
         PUT SetCanary: Deployer, Audited, Local;

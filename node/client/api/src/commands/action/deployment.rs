@@ -37,8 +37,8 @@ pub(super) fn warn_of_remaining_changes(target: &Target, history: &[VersionSumma
         texts.extend((unnamed > 0).then(|| format!("{unnamed} more")));
         if !texts.is_empty() {
             output::warning(output::clean(&format!(
-                "the deployment of version {version} has made other changes, which stay: {}. To undo them too, deploy the \
-                 earlier project",
+                "the deployment of version {version} has made other changes, which stay: {}. `whisp rollback` restores the \
+                 functions of the last deployment, and deploying the earlier project undoes everything",
                 texts.join("; ")
             )));
         }
