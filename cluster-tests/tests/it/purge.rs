@@ -121,7 +121,7 @@ fn a_purge_removes_one_namespace_and_its_name_is_refused_until_then() {
     }
     let (_, key, warnings) = run(&node, &["user", "create", "colleague", "-n", "alice"]);
     assert_eq!(warnings, "", "the namespace is in use");
-    node.command(&["user", "delete", "alice"]);
+    node.command(&["user", "delete", "alice", "--force"]);
     let (code, _, error) = run(&node, &["user", "create", "alice"]);
     assert!(code == 1 && error.contains("`--namespace alice`"), "a stranger joins the colleague: {error}");
     // The node buffers the usage of this call, both as an activation and as a gateway call.
@@ -129,7 +129,7 @@ fn a_purge_removes_one_namespace_and_its_name_is_refused_until_then() {
     let colleague = Api::new(node.address(), &key);
     crate::gateway::add(&colleague, "/site", "GET /page", "page", "json").expect(200);
     colleague.get("//api/alice/site/page").expect(200);
-    node.command(&["user", "delete", "colleague"]);
+    node.command(&["user", "delete", "colleague", "--force"]);
 
     let purged: Value = serde_json::from_str(&node.command(&["user", "purge", "alice", "--yes", "--json"])).unwrap();
     assert_eq!((&purged["removed"]["actions"], &purged["kept"]), (&json!(106), &json!([])), "{purged}");
@@ -151,7 +151,7 @@ fn a_purge_removes_one_namespace_and_its_name_is_refused_until_then() {
     assert_eq!(keyed_call(&neighbour), neighbours_id);
     assert_eq!(contents(&neighbour), neighbours_contents);
     assert!(node.command(&["domain", "list"]).contains("alice2.test"));
-    node.command(&["user", "delete", "alice2"]);
+    node.command(&["user", "delete", "alice2", "--force"]);
     let plan = plan(&node, "alice2");
     assert!(plan.contains(": 5 actions") && plan.contains(inventory), "{plan}");
 }
