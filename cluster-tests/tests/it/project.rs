@@ -11,6 +11,7 @@ mod feeds;
 mod history;
 mod init;
 mod restore;
+mod rollback;
 mod schedules;
 mod schemas;
 mod slips;
