@@ -380,7 +380,7 @@ fn lowest_role(method: &str, path: &str) -> (&'static str, u16) {
         "POST" if under(&["~/actions/", "~/delayed-calls/", "~/triggers/"]) => ("invoker", 403),
         "POST" if under(&["~/maps"]) && !path.ends_with("/cancel") => ("invoker", 403),
         "GET" if path.ends_with("/result") || path.ends_with("/results") => ("invoker", 403),
-        _ if method == "GET" || !under(&["~"]) => ("viewer", 403),
+        _ if method == "GET" || !under(&["~"]) || under(&["~/dependents"]) => ("viewer", 403),
         _ => ("deployer", 403),
     }
 }
