@@ -61,7 +61,9 @@ The map continues if this command ends. `whisp map` shows, cancels and reruns it
     #[command(disable_version_flag = true)]
     Get(get::Get),
     /// List the versions of an action with their errors and latency, or delete earlier ones
-    #[command(after_help = "To make an action keep earlier versions:\n  whisp action update hello -a keep-versions 5")]
+    #[command(
+        after_help = "To choose how many earlier versions an action keeps:\n  whisp action update hello -a keep-versions 5"
+    )]
     History(history::History),
     /// Make a copy of an earlier version the current one
     Rollback(history::Rollback),
