@@ -185,7 +185,11 @@ fn print_summary(package: &Entity) -> Result<(), Error> {
 
 /// Work that was accepted through a binding fails if the binding then leads to another `package`.
 fn permits_binding(target: &Target, package: &Name, overwrite: bool, safeguard: Safeguard) -> Result<bool, Error> {
-    let stored = if overwrite && !platform::is_wsk() { target.find()? } else { None };
+    let stored = match (overwrite && !platform::is_wsk()).then(|| target.find()) {
+        // The binding's provider is private or purged, so its work fails already.
+        Some(Err(error)) if error.status() == Some(403) => None,
+        found => found.transpose()?.flatten(),
+    };
     let is_redirected = stored.is_some_and(|stored| {
         let namespace = if package.namespace == DEFAULT_NAMESPACE { &stored.namespace } else { &package.namespace };
         stored.binding["name"].is_string()
