@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::{
     DEFAULT_NAMESPACE, platform,
     problem::{Location, Problem},
-    yaml::{self, Content, Node},
+    scalars,
+    yaml::{self, Content, Entry, Node},
 };
 
 const WEB_PREFIX: &str = "/api/v1/web/";
@@ -20,6 +21,8 @@ const CREDENTIALS: &str = "x-whisp-credentials";
 const LISTED_ORIGINS: &str = "listed-origins";
 /// The member that keeps visitors from overriding the parameters of an operation's action. Hosts let them without it.
 const PROTECT_PARAMETERS: &str = "x-whisp-protect-parameters";
+const TEXT_MEMBERS: [&str; 5] = ["name", "title", "summary", "description", "operationId"];
+const VALUE_MEMBERS: [&str; 6] = ["enum", "const", "default", "example", "examples", "tags"];
 
 /// Makes the request for an operation protect its action's parameters, and deny credentials to other origins if it creates
 /// the API. The host keeps what an existing API has decided.
@@ -69,7 +72,31 @@ pub fn parse(name: &str, text: &str) -> Result<Value, Problem> {
             yaml::plain_value(text).is_boolean() && !["true", "false"].contains(&text.to_lowercase().as_str())
         });
     }
+    keep_values(&mut root);
     Ok(root.to_json())
+}
+
+/// Reads the members that hold an author's own values as a manifest's inputs are read, so that `NO` and `01234` stay text.
+fn keep_values(node: &mut Node) {
+    match &mut node.content {
+        Content::List(items) => items.iter_mut().for_each(keep_values),
+        Content::Map(entries) => {
+            for Entry { key, value, .. } in entries {
+                let is_text = TEXT_MEMBERS.contains(&key.as_str()) && matches!(value.content, Content::Plain(_));
+                if is_text || VALUE_MEMBERS.contains(&key.as_str()) && !describes_itself(value) {
+                    keep_text(value, &scalars::stays_text);
+                } else {
+                    keep_values(value);
+                }
+            }
+        }
+        Content::Plain(_) | Content::Text(_) => {}
+    }
+}
+
+/// Whether `node` is the response or the property called `default`, rather than a default value.
+fn describes_itself(node: &Node) -> bool {
+    matches!(&node.content, Content::Map(entries) if entries.iter().any(|it| it.key == "description" || it.key == "type"))
 }
 
 fn member<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
@@ -126,6 +153,14 @@ fn add_namespaces(value: &Value, namespaces: &mut BTreeSet<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_authors_values_stay_text_and_settings_are_switches() {
+        let text = "swagger: '2.0'\nparameters: [{name: n, required: yes, enum: [NO, 01234, 81234e5, 1.5, true], default: NO}]";
+        let expected =
+            json!({ "name": "n", "required": true, "enum": ["NO", "01234", "81234e5", 1.5, true], "default": "NO" });
+        assert_eq!(parse("api.yaml", text).unwrap()["parameters"][0], expected);
+    }
 
     #[test]
     fn scalars_follow_the_yaml_version_of_the_format() {
