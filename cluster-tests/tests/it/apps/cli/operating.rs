@@ -216,7 +216,8 @@ mod slow {
         assert_eq!(user.json(&["deploy", "-p", "exported"])["changes"], json!([]));
 
         user.write("shop/Procfile", "");
-        assert_has(&notes(&user, &deploy_with(&["--no-close-streams", "--force"])), &["`mail` process is removed"]);
+        let flags = ["--no-close-streams", "--unset-flag", "worker=extra", "--force"];
+        assert_has(&notes(&user, &deploy_with(&flags)), &["`mail` process is removed"]);
         assert_eq!(processes(&user), json!({ "alwaysOn": true, "stopGraceMs": 1500, "taskTimeoutMs": 7_200_000 }));
         user.write("manifest.yaml", "apps: {shop: {source: shop}}");
         user.ok(&["deploy", "--force"]);
