@@ -132,15 +132,24 @@ fn queued_work_that_repeats_a_parameter_survives_its_change() {
         owner.put_action("query", "nodejs:20", "echo", options);
     };
     put("old");
+    let put_later = |parameters: Value| {
+        let parameters = Some(pairs(&parameters));
+        let options = ActionOptions { parameters, memory_mb: Some(fixture::LARGE), ..ActionOptions::default() };
+        owner.put_action("later", "nodejs:20", "echo", options);
+    };
+    put_later(json!({}));
     steps.put_held(&owner, "blocker", fixture::LARGE);
     owner.fire("blocker", &json!({}));
     wait::until(TIMEOUT, "the node to be full", || node.busy("blocker") == 1);
     let [repeat, redirect] = ["old", "mine"].map(|host| invoker.fire("query", &json!({ "host": host })));
+    let early = invoker.fire("later", &json!({ "host": "mine" }));
     put("new");
+    put_later(json!({ "host": "db", "password": "p" }));
     steps.release("blocker");
     let result = result_of(&owner, &repeat);
     assert_eq!([&result["host"], &result["password"]], ["old", "of old"], "{result}");
     assert_refused(&result_of(&owner, &redirect));
+    assert_refused(&result_of(&owner, &early));
 }
 
 fn bind(api: &Api, parameters: &Value) {

@@ -9,7 +9,8 @@ use raft_store::mistakes::{self, Regression};
 
 use crate::resolved::ResolvedAction;
 
-/// Who has set a member of merged arguments. It tells nothing about a name that was no parameter at the merge.
+/// Who has set a member of merged arguments. It tells nothing about a name that was no parameter at the merge, until
+/// [`ResolvedAction::with_all_marks`] has marked that too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setter {
     /// `"key":value`
@@ -64,6 +65,23 @@ impl ResolvedAction {
             }
         }
         Some(own.finish())
+    }
+
+    /// `merged` with the caller's mark on each member that names no parameter, because an update may add such a parameter.
+    /// A merge copies these members as they were sent. `None` if nothing would change.
+    pub fn with_all_marks(&self, merged: &str) -> Option<String> {
+        let members = Members::parse(merged).ok()?;
+        let setter = |key: &str, value: &str| {
+            if self.places.contains_key(key) { Setter::of(merged, value) } else { Setter::Caller }
+        };
+        if members.iter().all(|(key, value)| setter(key, value.get()) == Setter::of(merged, value.get())) {
+            return None;
+        }
+        let mut marked = ObjectWriter::new(String::with_capacity(merged.len() + 256));
+        for (key, value) in members.iter() {
+            setter(key, value.get()).write(&mut marked, key, value.get());
+        }
+        Some(marked.finish())
     }
 
     /// Adds a caller's argument to `merged` so that [`Self::own_arguments`] keeps it.

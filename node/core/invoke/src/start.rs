@@ -133,6 +133,23 @@ pub(crate) fn may_skip_decision(context: &Context, job: &Job, action: &ResolvedA
     overrides::check(job, action, false, || reads_parameters(context.keys.feed_access(&job.work))).is_ok()
 }
 
+/// Call it before `job`, whose arguments are merged with the parameters of `action`, waits. It lets [`decide`] recognize the
+/// sender's arguments after any update. That costs a copy, so it spares senders who may override every parameter.
+pub(crate) fn mark_arguments(context: &Context, job: &mut Job, action: &ResolvedAction) {
+    let work = &mut job.work;
+    let is_merged = action.app.is_none() && (job.flow.is_some() || action.action_type == ActionType::Primitive);
+    let is_checked = || {
+        action.action.path.namespace != work.namespace
+            || overrides::is_restricted(work, || reads_parameters(context.keys.feed_access(work)))
+    };
+    if is_merged
+        && is_checked()
+        && let Some(marked) = action.with_all_marks(&work.arguments)
+    {
+        work.arguments = marked;
+    }
+}
+
 /// Can be repeated with newer `facts`: each decision replaces the parameters that the last one merged into `job`.
 pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     let Facts { caller, feed_access, may_read_parameters, action, limits } = facts;

@@ -193,7 +193,10 @@ impl Backlog {
     }
 
     /// Claims the new `job` before its shard can announce it, and reserves a warm container if it need not wait.
-    pub fn candidate(&self, job: Job, action: Option<Arc<ResolvedAction>>) -> Candidate {
+    pub fn candidate(&self, mut job: Job, action: Option<Arc<ResolvedAction>>) -> Candidate {
+        if let Some(action) = &action {
+            start::mark_arguments(&self.context, &mut job, action);
+        }
         let work = &job.work;
         let may_start = |action: &&ResolvedAction| {
             (job.flow.is_some() || action.action_type == ActionType::Primitive)

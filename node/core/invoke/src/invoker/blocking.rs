@@ -237,6 +237,7 @@ impl Invoker {
         active: Option<&ActiveGuard>,
     ) -> Result<Lease, NotHere> {
         let (context, scheduler) = (&self.0.context, &self.0.scheduler);
+        start::mark_arguments(context, job, action);
         let mut entry = entry_of(&job.work, Lane::Callers, if anywhere { Origin::Client } else { Origin::Peer });
         let (mut attempts, could_create) = (Attempts(entry.since), !context.pools.cannot_create());
         job.first_action = Some(Arc::clone(action));

@@ -2,6 +2,7 @@
 
 use protocol::{
     RawJson,
+    command::AcceptedWork,
     json::{Members, ObjectWriter},
 };
 use whisp_entities::{
@@ -23,8 +24,7 @@ pub(super) fn check(
     if !action.has_credentials() && job.trigger_parameters.is_none() && !is_first_step {
         return Ok(());
     }
-    let is_restricted =
-        Lineage::sender(work) != Sender::Member || Lineage::is_accepted_web_call(work) || !may_read_parameters();
+    let is_restricted = is_restricted(work, may_read_parameters);
     if expands {
         let stored = job.trigger_parameters.as_ref().filter(|_| is_restricted);
         return stored.map_or(Ok(()), |stored| check_flow_input(&work.arguments, stored));
@@ -32,6 +32,11 @@ pub(super) fn check(
     let call = MergedCall { action, namespace: &work.namespace, arguments: &work.arguments, variables: &work.init_env };
     call.check_foreign()?;
     if is_restricted { call.check_restricted(set_by_trigger(job).as_ref()) } else { Ok(()) }
+}
+
+/// Whether the sender of `work` may not read the parameters of the invoking namespace.
+pub(super) fn is_restricted(work: &AcceptedWork, may_read_parameters: impl FnOnce() -> bool) -> bool {
+    Lineage::sender(work) != Sender::Member || Lineage::is_accepted_web_call(work) || !may_read_parameters()
 }
 
 /// What a trigger's parameters have added to the input of `job`.

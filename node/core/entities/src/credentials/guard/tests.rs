@@ -178,6 +178,25 @@ fn parameters_that_have_changed_since_the_merge_are_not_the_callers() {
 }
 
 #[test]
+fn an_argument_stays_the_callers_when_an_update_adds_its_parameter() {
+    let version = |parameters| resolved(&parameters, &Value::Null, &Keyring::default());
+    let (action, namespace) = (&version(json!({ "host": "db", "table": "new", "TOKEN": "t" })), &name(OTHER));
+    for before in [version(json!({})), version(json!({ "table": "old" }))] {
+        for (payload, is_allowed) in [
+            (r#"{"sql":"s"}"#, true),
+            (r#"{"host":"db"}"#, true),
+            (r#"{"host":"mine"}"#, false),
+            ("{\"host\":\t\"mine\"}", false),
+        ] {
+            let marked = before.with_all_marks(before.arguments(payload).unwrap().run.as_str()).unwrap();
+            assert_eq!(before.with_all_marks(&marked), None);
+            let call = MergedCall { action, namespace, arguments: &marked, variables: &[] };
+            assert_eq!(call.check_foreign().is_ok(), is_allowed, "{payload}");
+        }
+    }
+}
+
+#[test]
 fn a_binding_that_changes_after_the_merge_does_not_redirect_a_credential() {
     let (provided, namespace) = (json!({ "host": "db", "table": null, "TOKEN": "t" }), &name(OTHER));
     let version = |bound: &Value| resolved(&provided, bound, &Keyring::default());
