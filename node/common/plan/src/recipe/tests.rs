@@ -121,6 +121,33 @@ fn only_volumes_with_the_apps_data_are_warned_of() {
 }
 
 #[test]
+fn templates_settings_credentials_and_caches_are_no_data() {
+    let is_data = |volume: &str| {
+        let compose = format!("services: {{a: {{build: ., volumes: ['{volume}']}}}}");
+        let files = ["templates/a.html", "config/a.yaml", "locales/en.json", "db/a.json"].map(|path| (path, ""));
+        volume_warning(&tree(&[&files[..], &[("compose.yml", compose.as_str())]].concat()), None, &[]).is_some()
+    };
+    for volume in [
+        "./templates:/app/templates",
+        "./config:/app/config",
+        "./locales:/app/locales",
+        "./certs:/certs",
+        "./key.json:/app/key.json",
+        "/path/to/a.yaml:/app/a.yaml",
+        "~/.aws:/root/.aws",
+        "npm:/root/.npm",
+        "pip:/root/.cache/pip",
+        "cargo:/usr/local/cargo/registry",
+        "/app/build",
+    ] {
+        assert!(!is_data(volume), "{volume}");
+    }
+    for volume in ["./db:/app/db", "./conf:/config", "config:/config", "shop:/root/.shop", "./a.json:/app/a.json"] {
+        assert!(is_data(volume), "{volume}");
+    }
+}
+
+#[test]
 fn the_readme_and_the_source_imply_volumes() {
     let warning = |file, text| volume_warning(&tree(&[(file, text)]), None, &[]);
     let documented = warning("README.md", "docker run -d \\\r\n  -v \"$(pwd)/data:/app/data\" me/shop").unwrap();

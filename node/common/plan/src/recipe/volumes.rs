@@ -18,6 +18,11 @@ const DATA_LOSS: &str = "DATA WILL BE LOST";
 const MAX_NAMED: usize = 5;
 const SOURCE_EXTENSIONS: [&str; 13] =
     ["js", "mjs", "jsx", "ts", "tsx", "vue", "css", "py", "go", "rs", "java", "php", "rb"];
+/// Words in the names of directories whose templates and settings an author writes. Elsewhere, such files may be an app's data.
+const RESOURCE_DIRECTORIES: [&str; 10] =
+    ["templates", "views", "public", "assets", "config", "conf", "settings", "locales", "i18n", "translations"];
+const RESOURCE_EXTENSIONS: [&str; 8] = ["html", "jinja", "j2", "ejs", "hbs", "pug", "json", "po"];
+const CONFIGURATION_EXTENSIONS: [&str; 9] = ["env", "yml", "yaml", "toml", "conf", "ini", "pem", "crt", "key"];
 
 /// The warning of the volumes in `image_volumes`, the Dockerfile `file` or else the project's, Compose, fly.toml and
 /// the README.
@@ -46,7 +51,7 @@ fn declared(tree: &FileTree, file: Option<&str>, image_volumes: &[String]) -> BT
     let recipe = given.or_else(|| locate(tree)).and_then(|it| dockerfile::read(tree, it).ok()).unwrap_or_default();
     let mut volumes = BTreeMap::new();
     let mut add = |path: &str, origin: &str| {
-        if !is_disposable(path) {
+        if !is_disposable(path) && !is_configuration(path) {
             volumes.entry(path.trim_end_matches('/').to_owned()).or_insert_with(|| origin.to_owned());
         }
     };
@@ -99,9 +104,19 @@ fn unread_volumes(tree: &FileTree) -> Option<String> {
 fn is_disposable(path: &str) -> bool {
     let disposable = pattern!(
         r"(?x)^/(?:tmp|run|dev|sys|proc|go|var/(?:run|tmp|cache|log)|etc/(?:localtime|timezone|ssl))(?:/|$)
-        |/(?:node_modules|vendor|bundle|target|dist|static|staticfiles|tmp|logs?|\.?venv|\.?cache|\.next|\.nuxt|\.m2)/?$"
+        |/(?:node_modules|vendor|bundle|target|dist|build|coverage|static|staticfiles|tmp|logs?|\.?venv|cache|__pycache__)/?$
+        |/(?:\.(?:cache|next|nuxt|m2|npm|yarn|pnpm-store|gradle|cargo)|cargo/registry|go/pkg)(?:/|$)"
     );
     disposable.is_match(path)
+}
+
+/// Whether the volume at `path` is a configuration file, or gives the app credentials.
+fn is_configuration(path: &str) -> bool {
+    let credentials = pattern!(
+        r"(?x)/(?:\.(?:aws|azure|ssh|kube|gitconfig|netrc|npmrc|config/gcloud)|certs)(?:/|$)
+        |/(?:credentials|key|service[-_]account[\w-]*)\.json$"
+    );
+    has_extension(path, &CONFIGURATION_EXTENSIONS) || credentials.is_match(path)
 }
 
 /// Whether the mount only brings the project's code or configuration into the container.
@@ -110,8 +125,11 @@ fn is_source(tree: &FileTree, mount: &Mount) -> bool {
     if has_word(path, &["data", "uploads", "media", "storage", "sqlite", "sqlite3"]) || path.ends_with(".db") {
         return false;
     }
-    let is_file = tree.has(path) || has_extension(path, &["env", "yml", "yaml", "toml", "conf", "ini"]);
-    is_file
-        || path.ends_with("config.json")
-        || !tree.subtree(path).find(3, &[], |file| has_extension(file, &SOURCE_EXTENSIONS)).is_empty()
+    let is_file = tree.has(path) || has_extension(path, &CONFIGURATION_EXTENSIONS) || path.ends_with("config.json");
+    let is_resource =
+        |file: &str| has_extension(file, &RESOURCE_EXTENSIONS) || has_extension(file, &CONFIGURATION_EXTENSIONS);
+    let is_written_by_author = |file: &str| {
+        has_extension(file, &SOURCE_EXTENSIONS) || is_resource(file) && has_word(path, &RESOURCE_DIRECTORIES)
+    };
+    is_file || !tree.subtree(path).find(3, &[], is_written_by_author).is_empty()
 }
