@@ -16,7 +16,7 @@ use super::{
     Operation,
     step::{Request, Step},
 };
-use crate::{EntityKind, Project, host::Host, marker, project::split_package, stage::StageChoice};
+use crate::{Project, host::Host, marker, project::split_package, stage::StageChoice};
 
 /// A record names this many other changes.
 const MAX_OTHER_CHANGES: usize = 20;
@@ -94,11 +94,7 @@ impl Recorder {
             return Ok(());
         }
         let previous = self.place.read(host)?;
-        // The step of a feed does not tell whether it was forced.
-        let is_updated_feed =
-            |step: &Step| step.change.entity == EntityKind::Feed && step.change.operation == Operation::Update;
-        let is_repetition =
-            steps.iter().any(is_rewrite) && steps.iter().all(|step| is_rewrite(step) || is_updated_feed(step));
+        let is_repetition = steps.iter().all(is_rewrite);
         let continued = remains(host, previous.as_ref().filter(|previous| !previous.finished || is_repetition))?;
         let is_continued = |step: &Step| continued.replaced.iter().any(|it| it.name == step.change.name);
         let mut own = Vec::new();
@@ -209,7 +205,7 @@ fn replaces_version(step: &Step) -> bool {
 
 /// `--force` also writes what does not differ.
 fn is_rewrite(step: &Step) -> bool {
-    step.change.operation == Operation::Update && step.change.details.is_empty()
+    step.change.operation == Operation::Update && (step.change.details.is_empty() || step.repeats_feed)
 }
 
 /// What `step` changes that an earlier version does not undo. Never a value.

@@ -32,6 +32,8 @@ pub(super) struct Step {
     pub losses: Vec<Dependent>,
     /// Whether a package gives its functions other environment variables.
     pub changes_variables: bool,
+    /// Whether `--force` writes a feed that does not differ. Its details only say how.
+    pub repeats_feed: bool,
     /// Set by the check of a function.
     pub preparation: Option<Preparation>,
     /// The version that the step has stored.
@@ -87,6 +89,7 @@ impl Step {
             warnings: Vec::new(),
             losses: Vec::new(),
             changes_variables: false,
+            repeats_feed: false,
             preparation: None,
             written: None,
             webhook_url: None,

@@ -78,10 +78,11 @@ impl Planner<'_> {
         let stored_action = self.locate("actions", &feed.action, &BTreeSet::new())?.stored().unwrap_or_default();
         let is_builtin = stored_action.is_builtin_feed();
         let drift = if is_builtin && old_digest.is_some() { self.drift(&entity.name, feed_changed)? } else { None };
-        if old_digest.as_ref() == Some(&digest) && drift.is_none() && !self.force {
+        let is_manifest_edited = old_digest.as_ref() != Some(&digest);
+        let is_unchanged = !is_manifest_edited && drift.is_none();
+        if is_unchanged && !self.force {
             return Ok(steps);
         }
-        let is_manifest_edited = old_digest.as_ref() != Some(&digest);
         let undoes_change = drift == Some(FeedDrift::Changed)
             && !self.has_declared_inputs(entity, feed, &action, &stored_action, is_manifest_edited);
         let had_feed = previous.is_some();
@@ -114,6 +115,7 @@ impl Planner<'_> {
         requests.push(if is_builtin { Request::RecordFeed(action, marked) } else { self.put(entity, marked) });
         let mut step = Step::new(operation, EntityKind::Feed, &entity.name, requests);
         step.change.details.push(detail);
+        step.repeats_feed = is_unchanged;
         let starts_anew = step.requests.iter().any(|request| matches!(request, Request::StartFeed(..)));
         if undoes_change {
             let text = "a change of its feed's inputs since its last deployment would be undone".to_owned();
