@@ -137,6 +137,34 @@ fn a_manual_change_is_kept_or_stops_the_deployment() {
 }
 
 #[test]
+fn a_first_deployment_keeps_the_inputs_that_it_does_not_name() {
+    let (node, user) = start(encrypting());
+    let api = node.api();
+    user.ok(&["package", "create", "shop", "-p", "currency", "CHF", "-p", "password", "p", "-a", "team", "t"]);
+    // Its parameter `_actions` is no input.
+    user.ok(&["action", "create", "shop/remind", "--sequence", "/whisk.system/utils/echo"]);
+    user.write("manifest.yaml", SHOP);
+    user.ok(&["deploy"]);
+    let arguments = api.invoke("shop/remind", &json!({})).expect(200)["response"]["result"].take();
+    assert_eq!(arguments, json!({ "currency": "EUR", "password": "p", "days": 14 }));
+    assert_eq!(object(&api.get("/packages/shop").expect(200)["annotations"])["team"], "t");
+    assert_eq!(changes(&user, &["deploy"]), [""; 0]);
+}
+
+#[test]
+fn a_feed_that_is_only_written_again_does_not_stop_a_rollback() {
+    let (_node, user) = start(dev_options());
+    user.write("manifest.yaml", SHOP);
+    user.ok(&["deploy"]);
+    edit(&user, "days: 14", "days: 7");
+    user.ok(&["deploy", "--force"]);
+    user.ok(&["rollback"]);
+    edit(&user, "jan", "feb");
+    user.ok(&["deploy", "--force"]);
+    assert!(user.run(&["rollback"]).stderr.contains("also updated feed nightly"));
+}
+
+#[test]
 fn a_terminal_asks_before_an_app_is_deleted() {
     let (node, user) = start(dev_options());
     let api = node.api();

@@ -45,18 +45,21 @@ impl ManualChanges {
         stored: &mut Stored,
     ) -> Result<Self, Error> {
         let annotations = stored.annotation_map();
-        let Some(marker) = annotations.get(MARKER).map(|marker| Marker::read(Some(marker))) else {
-            return Ok(Self::default());
-        };
-        let (declared, is_complete) = (fingerprints::of_inputs(&entity.parameters), marker.written.is_some());
+        let (marker, is_deployed) = (Marker::read(annotations.get(MARKER)), annotations.contains_key(MARKER));
+        let declared = fingerprints::of_inputs(&entity.parameters);
+        let is_complete = marker.written.is_some() || !is_deployed;
         let recorded = match marker.written {
             Some(written) => written,
+            // The manifest takes over the parts that it names, and no others.
+            None if !is_deployed => declared.clone(),
             // Release 0.7 had no fingerprints, but its digest can show that the manifest's inputs are still the same.
             None if marker.inputs == inputs_digest && declared.len() <= MAX_RECORDED_INPUTS => declared.clone(),
             None => return Ok(Self::default()),
         };
         let is_edited = |(part, written): &(&String, &String)| {
-            *written != HIDDEN && fingerprints::of_stored(stored, part).is_some_and(|now| now != **written)
+            is_deployed
+                && *written != HIDDEN
+                && fingerprints::of_stored(stored, part).is_some_and(|now| now != **written)
         };
         let edited = recorded.iter().filter(is_edited).map(|(part, _)| part.clone()).collect();
         let mut changes = Self { edited, ..Self::default() };
@@ -66,8 +69,12 @@ impl ManualChanges {
             let inputs = declared.keys().chain(recorded.keys().filter(|part| part.starts_with(INPUT)));
             let is_reassigned = |part: &&String| declared.contains_key(*part) != recorded.contains_key(*part);
             changes.reassigned = inputs.filter(is_reassigned).cloned().collect();
+            // The parameter of a sequence only shows its components.
+            let was_sequence = stored.exec["kind"] == "sequence";
             let is_foreign = |input: &mut Parameter| {
-                !entity.parameters.contains_key(&input.key) && !recorded.contains_key(&format!("{INPUT}{}", input.key))
+                !was_sequence
+                    && !entity.parameters.contains_key(&input.key)
+                    && !recorded.contains_key(&format!("{INPUT}{}", input.key))
             };
             let keys: Vec<String> = stored.parameters.extract_if(.., is_foreign).map(|input| input.key).collect();
             changes.kept_inputs = host.parameters_to_keep(entity.kind().collection(), &entity.name, &keys)?;
