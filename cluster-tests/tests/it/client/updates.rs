@@ -54,6 +54,26 @@ fn parameters_and_annotations_merge_unless_a_flag_or_wsk_removes_them() {
 }
 
 #[test]
+fn new_code_keeps_the_runtime_and_the_entry_function() {
+    let (node, user) = start();
+    user.write("echo.py", "def main(args):\n    return args\n");
+    for (flags, kind, main, image) in [
+        ("echo.js --kind nodejs:18 --main run", "nodejs:18", Some("run"), None),
+        ("echo.js", "nodejs:18", Some("run"), None),
+        ("echo.js --kind nodejs:20", "nodejs:20", Some("run"), None),
+        ("echo.py", "python:", None, None),
+        ("echo.js --docker runtime:1 --main run", "blackbox", Some("run"), Some("runtime:1")),
+        ("echo.js", "blackbox", Some("run"), Some("runtime:1")),
+        ("--docker runtime:2", "blackbox", Some("run"), Some("runtime:2")),
+    ] {
+        user.ok(&words(&format!("action update echo {flags}")));
+        let exec = node.api().get("/actions/echo").expect(200)["exec"].take();
+        assert!(exec["kind"].as_str().unwrap().starts_with(kind) && exec["code"].is_string(), "{flags}: {exec}");
+        assert_eq!((exec["main"].as_str(), exec["image"].as_str()), (main, image), "{flags}");
+    }
+}
+
+#[test]
 fn encrypted_parameters_survive_simultaneous_updates_and_a_copy() {
     let config = format!("{ENCRYPTION}\n{}", dev_options().config);
     let (node, user) = start_with(Options { config, ..dev_options() });

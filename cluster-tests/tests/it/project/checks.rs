@@ -107,6 +107,8 @@ fn a_single_write_checks_only_code_that_looks_broken() {
         user.write(file, code);
         assert!(expect(&user, &format!("action update a {source}"), 1, "nothing was stored").contains(cause), "{code}");
     }
+    user.write("a.js", "require('absent'); function main() { return {}; }");
+    assert!(expect(&user, "action update a a.js", 1, "nothing was stored").contains("Cannot find module"));
     assert_eq!(value(&api, "a"), 1);
 
     println!("the runtime has the last word");

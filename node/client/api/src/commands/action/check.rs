@@ -1,7 +1,7 @@
 //! `--check` and `--no-check` of `whisp action create` and `update`.
 //!
 //! A check starts a container and runs the function's top level. Without these flags, the host therefore checks only code
-//! that forks or that looks broken.
+//! that forks, that looks broken or whose imports were not all found.
 
 use protocol::annotations::FORK;
 use whisp_imports::FunctionCode;
@@ -27,6 +27,9 @@ pub(super) struct CheckFlags {
     /// Store the function even if it cannot load, or if packages that it needs cannot be installed
     #[arg(long)]
     no_check: bool,
+    /// Whether the client has warned of an import of the new code.
+    #[arg(skip)]
+    pub has_import_warnings: bool,
 }
 
 impl CheckFlags {
@@ -56,8 +59,10 @@ impl CheckFlags {
             check(&update)?
         } else if body.exec.as_ref().is_some_and(looks_broken) && client.build_support().is_ok_and(|it| it.checks) {
             settle_doubt(&update)?
+        } else if self.has_import_warnings && client.build_support().is_ok_and(|it| it.checks) {
+            try_loading(&update, "missing imports")?
         } else if tries_fork && client.build_support()?.checks {
-            try_fork(&FunctionUpdate { waits: false, ..update })?
+            try_loading(&FunctionUpdate { waits: false, ..update }, "obstacles to forks")?
         } else {
             Preparation::None
         };
@@ -87,8 +92,8 @@ fn settle_doubt(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, 
     Ok(preparation)
 }
 
-/// Says why the function would start without a fork. Unlike `--check`, it refuses only a mistake in the code itself.
-fn try_fork(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
+/// Looks for `flaws`. Unlike `--check`, it refuses only a mistake in the code itself.
+fn try_loading(update: &FunctionUpdate<'_, Definition>, flaws: &str) -> Result<Preparation, Error> {
     let (outcome, preparation) = update.check()?;
     if let LoadOutcome::Failed(failure) = &outcome {
         if check::is_in_source(failure) {
@@ -97,7 +102,7 @@ fn try_fork(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Erro
         output::warning(format_args!("the function cannot load: {}", output::clean(&check::failure_summary(failure))));
     }
     if let Some(reason) = outcome.skip_reason() {
-        output::warning(format_args!("the function is not checked for obstacles to forks. {reason}"));
+        output::warning(format_args!("the function is not checked for {flaws}. {reason}"));
     }
     check::warnings(&outcome).iter().for_each(output::warning);
     Ok(preparation)

@@ -1,5 +1,7 @@
 //! `whisp action create` and `update`.
 
+mod kept;
+
 use std::path::Path;
 
 use protocol::{
@@ -10,7 +12,7 @@ use serde_json::Value;
 use whisp_imports::{FunctionSource, Resolution, Resolver};
 use whisp_public_api::settings::{Annotated, Subject};
 
-use super::{build, check::CheckFlags, limits, parameters};
+use super::{build, check::CheckFlags, declared_runtime, limits, parameters};
 use crate::{
     Collection, Connection, Error, Name, Route,
     build::{BUILD_ANNOTATION, BuildFlags, BuildRequest, PLAN_ANNOTATION},
@@ -127,6 +129,10 @@ impl Put {
         let own_image = self.take_own_image()?;
         let target = Target::new(&self.connection, Collection::Actions, &self.name)?;
         let mut annotations = self.annotations.read()?;
+        let has_exec = self.source.is_some() || self.docker.is_some();
+        let replaced = if write == Write::Update && has_exec && !platform::is_wsk() { target.find()? } else { None };
+        let continued = replaced.as_ref().filter(|_| !self.copy && !self.sequence && own_image.is_none());
+        continued.map_or(Ok(()), |stored| self.keep_runtime(&target, stored))?;
         let given_keys: Vec<String> = annotations.keys().cloned().collect();
         let asks_for_final = annotations.get(FINAL).is_some_and(|value| value.get() == "true");
         let mut given = pairs(self.parameters.read()?);
@@ -145,7 +151,14 @@ impl Put {
                 return Err(Error::Usage("An action name and code artifact are required; see --help".to_owned()));
             }
             None if self.docker.is_none() => {}
-            source => definition.exec = Some(self.exec(source.map(Path::new), &target, write, &annotations)?),
+            source => {
+                let (mut exec, has_import_warnings) = self.exec(source.map(Path::new), &target, write, &annotations)?;
+                if let Some(stored) = continued.filter(|_| source.is_none()) {
+                    exec.code = kept::code(&target, stored)?;
+                }
+                self.checking.has_import_warnings = has_import_warnings;
+                definition.exec = Some(exec);
+            }
         }
         if self.fork {
             check_fork(&target, definition.exec.as_ref())?;
@@ -177,8 +190,8 @@ impl Put {
         let may_build = request.as_ref().is_some_and(BuildRequest::builds) || path.is_some_and(source::is_project);
         let may_become_strict = may_become_strict(&definition, &annotations);
         let stored = match write {
+            Write::Update if has_exec && !platform::is_wsk() => replaced,
             Write::Update if may_become_strict || !removals.is_empty() => target.find()?,
-            Write::Update if definition.exec.is_some() && !platform::is_wsk() => target.find()?,
             Write::Update if may_build || own_image.is_some() || !self.build.is_empty() => target.find()?,
             Write::Update if self.web_secure.is_some() || !self.secrets.is_empty() => target.find()?,
             // The update itself reports what is wrong with the host.
@@ -360,11 +373,12 @@ impl Put {
         .collect()
     }
 
-    /// The code at `path`, with what it imports from its project. `has_build_command` asks the host.
-    fn code(&self, path: &Path, has_build_command: impl Fn() -> Result<bool, Error>) -> Result<Code, Error> {
+    /// The code at `path`, with what it imports from its project, and whether an import is doubtful. `has_build_command` asks
+    /// the host.
+    fn code(&self, path: &Path, has_build_command: impl Fn() -> Result<bool, Error>) -> Result<(Code, bool), Error> {
         let kind = self.kind.as_deref().or(source::expected_kind(path));
         let Some(kind) = kind.filter(|_| path.exists() && self.docker.is_none() && !self.native) else {
-            return source::load(path);
+            return Ok((source::load(path)?, false));
         };
         let source = FunctionSource { path, kind, main: self.main.as_deref(), entry: None, base: Path::new(".") };
         let mut resolver = Resolver::default();
@@ -374,15 +388,23 @@ impl Put {
             resolution = project::resolve(&mut resolver, source, true)?;
         }
         let Resolution { upload, mut warnings, .. } = resolution;
+        let has_import_warnings = !warnings.is_empty();
         let code = match upload {
             Some(upload) => project::pack(project::own_files(path, Some(&upload))?, upload, &mut warnings),
             None => source::load(path),
         };
         warnings.iter().for_each(|warning| output::warning(output::clean(warning)));
-        code
+        Ok((code?, has_import_warnings))
     }
 
-    fn exec(&self, path: Option<&Path>, target: &Target, write: Write, annotations: &Values) -> Result<Exec, Error> {
+    /// Also returns whether an import of the code is doubtful.
+    fn exec(
+        &self,
+        path: Option<&Path>,
+        target: &Target,
+        write: Write,
+        annotations: &Values,
+    ) -> Result<(Exec, bool), Error> {
         let is_stored =
             || Ok(target.find()?.is_some_and(|stored| stored.annotations.iter().any(|it| it.key == BUILD_ANNOTATION)));
         let has_build_command = || match write {
@@ -390,7 +412,7 @@ impl Put {
             Write::Update => is_stored(),
             Write::Create => Ok(false),
         };
-        let code = path.map(|path| self.code(path, has_build_command)).transpose()?;
+        let (code, has_import_warnings) = path.map(|path| self.code(path, has_build_command)).transpose()?.unzip();
         for target in code.iter().flat_map(|code| &code.outside) {
             output::warning(format_args!("the archive includes '{}', which a link points to", target.display()));
         }
@@ -408,9 +430,10 @@ impl Put {
         if let Some(advice) = path.filter(|_| kind.starts_with("python")).and_then(source::advice::python_entry) {
             output::warning(advice);
         }
-        path.map_or(Ok(()), |path| super::declared_runtime::check(&target.client, path, kind))?;
+        path.map_or(Ok(()), |path| declared_runtime::check(&target.client, path, kind))?;
         let code = code.map(|code| code.text);
-        Ok(Exec { kind: kind.to_owned(), code, image, main: self.main.clone(), ..Exec::default() })
+        let exec = Exec { kind: kind.to_owned(), code, image, main: self.main.clone(), ..Exec::default() };
+        Ok((exec, has_import_warnings == Some(true)))
     }
 }
 
