@@ -110,9 +110,12 @@ fn a_schedule_is_explained_and_survives_update_export_and_deploy() {
     let warning = "the cron pattern's month '1' means feb";
 
     let inputs = ["-p", "cron", "0 9 2 1 *", "-p", "timezone", "Asia/Tokyo", "-p", "startDate", "2100-01-01"];
-    let created = user.run(&[&["trigger", "create", "yearly", "--feed", alarm], &inputs[..]].concat());
+    let create = [&["trigger", "create", "yearly", "--feed", alarm], &inputs[..]].concat();
+    assert!(user.fails(2, &create).contains(warning));
+    let created = user.run(&[&create[..], &["-p", "cronDialect", "openwhisk"]].concat());
+    assert!(user.fails(2, &["trigger", "update", "daily", "-p", "cron", "0 9 3 1 *"]).contains(warning));
     let fires = "next fires: 2100-02-02T09:00:00+09:00, 2101-02-02T09:00:00+09:00, 2102-02-02T09:00:00+09:00\n";
-    assert!(created.stdout.contains(fires) && created.stderr.contains(warning), "{created:#?}");
+    assert!(created.stdout.contains(fires) && created.stderr.is_empty(), "{created:#?}");
     assert_eq!(read()["status"]["nextFire"], "2100-02-02T00:00:00Z");
     let updated = user.run(&["trigger", "update", "yearly", "-p", "cronDialect", "standard"]);
     assert!(updated.stdout.contains("next fires: 2100-01-02T09") && updated.stderr.is_empty(), "{updated:#?}");
@@ -134,7 +137,8 @@ fn a_schedule_is_explained_and_survives_update_export_and_deploy() {
     let triggers = json!({ "numeric": { "feed": alarm, "inputs": { "cron": "0 0 1 1 *" } } });
     user.write("manifest.yaml", json!({ "packages": { "default": { "triggers": triggers } } }).to_string());
     let deployed = user.run(&["deploy"]);
-    assert!(deployed.stderr.contains(&format!("feed numeric: {warning}")), "{deployed:#?}");
+    assert!(deployed.code == 1 && deployed.stderr.contains(warning), "{deployed:#?}");
+    node.api().get("/triggers/numeric").expect(404);
 }
 
 #[test]

@@ -23,6 +23,7 @@
 //! | [`progress`] | progress bars |
 //! | `route` | [`Route`]: paths and queries |
 //! | `name` | [`Name`] and [`Scope`]: qualified names |
+//! | [`alarms`] | the months of cron patterns |
 //! | `swagger` | API documents |
 //! | [`source`] | a file, archive or folder becomes the code of an action |
 //! | `client` | [`Client`]: requests, failover, paged listings, invocations and feeds |
@@ -45,6 +46,7 @@ macro_rules! patterns {
     };
 }
 
+pub mod alarms;
 #[doc(hidden)]
 pub mod build;
 mod client;

@@ -17,7 +17,7 @@ use super::{
     values::{self, Annotations, Assignments, IdempotencyKey, Parameters, Values, pairs, raw},
 };
 use crate::{
-    Collection, Connection, Error, Invocation, Lifecycle, Name,
+    Collection, Connection, Error, Invocation, Lifecycle, Name, alarms,
     dependents::Safeguard,
     output::{self, bold},
     platform, protection,
@@ -151,6 +151,9 @@ impl Put {
 
     fn create(&self, target: &Target, feed: Option<&Name>) -> Result<(), Error> {
         let (definition, for_feed) = self.split(feed)?;
+        if let Some(refusal) = feed.and_then(|feed| month_refusal(feed, &for_feed)) {
+            return Err(Error::Usage(refusal));
+        }
         let annotations = with_feed(self.annotations.read_for(Annotated::Trigger)?, feed);
         let is_webhook = feed.is_some_and(|feed| protection::suits_feed(&feed.to_string()));
         let annotations = with_protection(annotations, is_webhook.then_some(true));
@@ -181,8 +184,13 @@ impl Put {
         };
         let feed = running_feed(&target, &stored)?;
         let (mut definition, for_feed) = self.split(feed.as_ref())?;
-        if feed.is_some() {
+        if let Some(feed) = &feed {
             check_removals(&stored, removals, &del_annotations, &for_feed)?;
+            if let Some(refusal) = month_refusal(feed, &for_feed)
+                && !has_dialect(&target, feed)?
+            {
+                return Err(Error::Usage(refusal));
+            }
         }
         let annotations = self.annotations.read_for(Annotated::Trigger)?;
         if !annotations.is_empty() {
@@ -230,6 +238,17 @@ fn check_removals(
         return Ok(());
     };
     Err(Error::Usage(format!("{cause}, delete the trigger and create it again")))
+}
+
+fn month_refusal(feed: &Name, inputs: &Values) -> Option<String> {
+    let cron = inputs.get("cron").filter(|_| !inputs.contains_key(alarms::DIALECT))?;
+    alarms::month_refusal(feed, &serde_json::from_str(cron.get()).ok()?)
+}
+
+fn has_dialect(target: &Target, alarm: &Name) -> Result<bool, Error> {
+    let read =
+        target.client.feed(alarm, &target.name, Lifecycle::Read, &Values::new()).map_err(target.unable("update"))?;
+    Ok(serde_json::from_str::<Value>(read.result()).is_ok_and(|it| it["config"][alarms::DIALECT].is_string()))
 }
 
 fn with_feed(mut annotations: Values, feed: Option<&Name>) -> Values {

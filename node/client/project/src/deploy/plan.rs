@@ -7,7 +7,7 @@ use protocol::{
     app::processes,
 };
 use serde_json::{Map, Value, json};
-use whisp_client::{Error, Name, build::PLAN_ANNOTATION, platform};
+use whisp_client::{Error, Name, alarms, build::PLAN_ANNOTATION, platform};
 
 use super::{
     Operation, app_variables, compare, dependents, fingerprints, hidden,
@@ -81,6 +81,13 @@ impl<'a> Planner<'a> {
     /// The steps that `entity` needs; none if it is stored as declared.
     pub fn steps(&mut self, entity: &Entity) -> Result<Vec<Step>, Error> {
         let mut steps = self.declared_steps(entity)?;
+        if let Spec::Trigger(Some(feed)) = &entity.spec
+            && steps.iter().any(|step| step.change.entity == EntityKind::Feed)
+            && let Some(cron) = feed.inputs.get("cron").filter(|_| !feed.inputs.contains_key(alarms::DIALECT))
+            && let Some(refusal) = alarms::month_refusal(&self.resolve(&feed.action), cron)
+        {
+            self.problems.push(entity.at.problem(refusal));
+        }
         if let Some(changes) = self.manual_changes.get(&entity.id()) {
             changes.keep_in(&mut steps);
             self.warnings.extend(changes.warning(entity));
