@@ -2,6 +2,7 @@
 
 mod locks;
 mod losses;
+mod renames;
 
 use std::process::Stdio;
 

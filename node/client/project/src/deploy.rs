@@ -8,6 +8,7 @@
 //! | `app_variables` | Keeps the variables that an app has besides those of the manifest |
 //! | `manual_changes`, `fingerprints` | Tell an edit of the manifest from a change on the host |
 //! | `dependents` | Finds the work and data that a plan would destroy |
+//! | `renamed_rules` | Finds the rules that would keep running beside their successors |
 //! | `lock` | Makes the deployments of one project take turns |
 //! | `variable_files` | Stops at code that would lack the variables of a local file such as `.env` |
 //! | `host_names` | Chooses and checks the host names of apps |
@@ -47,6 +48,7 @@ mod plan;
 mod purged;
 mod record;
 mod removal;
+mod renamed_rules;
 mod report;
 mod restore;
 pub(crate) mod rollback;

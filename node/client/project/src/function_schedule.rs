@@ -67,6 +67,11 @@ fn trigger_name(function: &str) -> String {
     format!("{}.schedule", function.replace('/', "."))
 }
 
+/// Whether `name` has the form of a [`rule_name`].
+pub(crate) fn is_rule_name(name: &str) -> bool {
+    name.ends_with(&rule_name(""))
+}
+
 pub(crate) fn rule_name(function: &str) -> String {
     format!("{}-rule", trigger_name(function))
 }

@@ -6,7 +6,7 @@ use whisp_client::{Error, confirm, dependents::Findings, output, platform};
 use whisp_public_api::bodies::dependents::{Change, Dependent, DependentsQuery, Effect, Kind, Reason};
 
 use super::{
-    Operation,
+    Operation, renamed_rules,
     step::{Request, Step},
 };
 use crate::{
@@ -21,8 +21,9 @@ pub(super) fn find(host: &Host, project: &Project, steps: &[Step]) -> Result<Fin
     }
     let query = DependentsQuery { project: project.declared_name.clone(), changes: changes(steps) };
     let of_host = Findings::ask(&host.client, &host.namespace, &query)?;
+    let doubled = renamed_rules::find(host, project, steps)?;
     // The first report of a takeover counts, and the host's is only a note if the project has no name.
-    Ok(steps.iter().flat_map(|step| &step.losses).chain(of_host.all()).cloned().collect())
+    Ok(steps.iter().flat_map(|step| &step.losses).chain(&doubled).chain(of_host.all()).cloned().collect())
 }
 
 /// For `whisp app deploy`, which replaces the `stored` app with `source` and reads no manifest.
