@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::annotations::{BINDING, EXEC, FEED, REQUIRE_WHISK_AUTH};
 use serde_json::{Map, Value};
-use whisp_client::scalars;
+use whisp_client::{platform, scalars};
 use whisp_public_api::settings;
 
 use super::{
@@ -176,6 +176,15 @@ impl Reader<'_> {
         if declaration.required == Some(true) && value.as_ref().is_none_or(|value| value == "") {
             let next_step = format!("pass `--param {key} VALUE`, or set it in the deployment file");
             self.error(&entry.at, format!("the input `{key}` is required and has no value; {next_step}"));
+            return None;
+        }
+        // Of all the type names, only this one is also a common value, as in `format: json`.
+        if value.is_none()
+            && matches!(&entry.value.content, Content::Plain(text) if text == "json")
+            && !platform::is_wsk()
+        {
+            let remedy = "write `'json'` for the text, or `{type: json}` for an empty object";
+            self.error(&entry.at, format!("the input `{key}` has a type's name and no value; {remedy}"));
             return None;
         }
         match (value, declaration.kind) {

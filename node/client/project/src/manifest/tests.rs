@@ -399,3 +399,10 @@ fn an_apps_processes_are_read_as_written_or_refused() {
         Case::default().refuses(&app(keys), &[problem]);
     }
 }
+
+#[test]
+fn the_word_json_does_not_become_an_empty_object() {
+    let manifest = "packages: {p: {inputs: {format: json, quoted: 'json', declared: {type: json}}}}";
+    Case::default().refuses(manifest, &["m:1:25: the input `format` has a type's name"]);
+    Case { params: &[("format", "[1]")], ..Case::default() }.project(manifest);
+}
