@@ -79,12 +79,14 @@ impl<'a> Access<'a> {
         let changes_auth = current.required_auth.is_some() && self.required_auth != current.required_auth;
         let drops_protection = current.protects_parameters && !self.protects_parameters
             || self.declines_protection && !current.declines_protection && !current.is_final;
+        // Exporting an action makes it final, so undoing the export undoes that too.
+        let ends_export = current.is_exported && !self.is_exported;
         names([
             (app::ANNOTATION, self.is_app && !current.is_app),
             (WEB_EXPORT, self.is_exported && !current.is_exported),
             (REQUIRE_WHISK_AUTH, self.is_exported && changes_auth),
             (WEB_CUSTOM_OPTIONS, self.is_exported && current.has_custom_options && !self.has_custom_options),
-            (FINAL, current.is_final && !self.is_final),
+            (FINAL, current.is_final && !self.is_final && !ends_export),
             (PROTECT_PARAMETERS.name, self.is_exported && drops_protection),
             (PROVIDE_API_KEY, self.provides_api_key && !current.provides_api_key),
         ])
@@ -139,6 +141,8 @@ mod tests {
             (Access { provides_api_key: true, ..PRIVATE }, PRIVATE, vec![PROVIDE_API_KEY]),
             (Access { is_app: true, ..PRIVATE }, PRIVATE, vec![app::ANNOTATION]),
             (Access { declines_protection: true, ..PUBLIC }, PUBLIC, vec![PROTECT_PARAMETERS.name]),
+            (PUBLIC, Access { is_final: true, ..PUBLIC }, vec![FINAL]),
+            (PRIVATE, Access { is_final: true, ..PUBLIC }, vec![]),
             (PRIVATE, SECURED, vec![]),
             (SECURED, PUBLIC, vec![]),
             (SECURED, SECURED, vec![]),
