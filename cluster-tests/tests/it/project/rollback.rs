@@ -129,6 +129,38 @@ fn failed_deployments_leave_the_history_and_the_target_of_a_rollback() {
     assert_eq!(total(&api)["price"], 1);
 }
 
+#[test]
+fn a_project_without_a_name_undoes_only_its_own_last_deployment() {
+    let (node, user) = start(Options::default());
+    let check_out = |functions: &[(&str, &str, u32)]| {
+        let package = |(package, name, mark): &(&str, &str, u32)| {
+            format!(
+                "  {package}: {{actions: {{{name}: {{code: 'const main = () => ({{n: {mark}}})', runtime: nodejs}}}}}}\n"
+            )
+        };
+        user.write("manifest.yaml", format!("packages:\n{}", String::from_iter(functions.iter().map(package))));
+    };
+    let deploy = |functions: &[(&str, &str, u32)]| {
+        check_out(functions);
+        user.ok(&["deploy", "--no-check"]);
+    };
+    deploy(&[("a", "f", 1)]);
+    deploy(&[("a", "f", 2)]);
+    deploy(&[("a", "f", 2), ("b", "g", 1)]);
+    deploy(&[("a", "f", 2), ("b", "g", 2)]);
+    check_out(&[("a", "f", 2)]);
+    refused(&user, &[], "a manifest with other packages was deployed since");
+    check_out(&[("a", "f", 2), ("b", "g", 2)]);
+    assert!(user.ok(&["rollback"]).starts_with("restored version 0.0.1 of action b/g\n"));
+
+    // Another project has the same package.
+    deploy(&[("a", "other", 1)]);
+    deploy(&[("a", "other", 2)]);
+    check_out(&[("a", "f", 2)]);
+    refused(&user, &["--force"], "action a/other is not in this manifest");
+    assert_eq!(["a/f", "a/other"].map(|name| versions(&node.api(), name).len()), [2, 2]);
+}
+
 mod slow {
     use super::*;
 

@@ -4,6 +4,8 @@
 //! an unfinished one continues its record, because the state between the two is none that anybody has wanted. So
 //! does a forced deployment in which nothing differs.
 
+mod unnamed;
+
 use std::collections::BTreeSet;
 
 use whisp_client::{Error, Route, output};
@@ -12,6 +14,7 @@ use whisp_public_api::bodies::{
     versions::VersionSummary,
 };
 
+pub(super) use self::unnamed::LastUnnamed;
 use super::{
     Operation,
     step::{Request, Step},
@@ -26,14 +29,12 @@ const MORE_CHANGES: &str = "made further changes";
 pub(super) struct RecordPlace(Route);
 
 impl RecordPlace {
-    /// A project without a name is known by its packages.
     pub fn of(host: &Host, project: &Project) -> Self {
-        let actions = project.entities.iter().filter(|it| it.kind().collection() == "actions");
-        let packages: BTreeSet<&str> =
-            actions.filter(|_| project.declared_name.is_none()).map(|action| split_package(&action.name).0).collect();
-        let stage = if let StageChoice::Chosen(stage) = &project.stage { Some(&stage.name) } else { None };
-        let key = marker::digest("", &(&project.declared_name, stage, packages));
-        Self(Route::new(["namespaces", &host.namespace, "last-deployments", &key]))
+        Self::at(host, &project_key(project))
+    }
+
+    fn at(host: &Host, key: &str) -> Self {
+        Self(Route::new(["namespaces", &host.namespace, "last-deployments", key]))
     }
 
     /// `None` also on a host that keeps no records.
@@ -47,6 +48,18 @@ impl RecordPlace {
     pub fn write(&self, host: &Host, record: &LastDeployment) -> Result<(), Error> {
         host.client.put(&self.0, record).map(drop)
     }
+}
+
+/// A project without a name is known by its packages.
+fn project_key(project: &Project) -> String {
+    let actions = project.entities.iter().filter(|it| it.kind().collection() == "actions");
+    let packages: BTreeSet<&str> =
+        actions.filter(|_| project.declared_name.is_none()).map(|action| split_package(&action.name).0).collect();
+    marker::digest("", &(&project.declared_name, stage_name(project), packages))
+}
+
+fn stage_name(project: &Project) -> Option<&str> {
+    if let StageChoice::Chosen(stage) = &project.stage { Some(&stage.name) } else { None }
 }
 
 /// A host below feature level 8 says so, or lacks the route. A key that may not write fails at its first change.
@@ -66,6 +79,7 @@ pub(super) fn written_by(version: &VersionSummary) -> Option<&String> {
 
 pub(super) struct Recorder {
     place: RecordPlace,
+    last_unnamed: Option<LastUnnamed>,
     id: String,
     state: State,
 }
@@ -85,7 +99,7 @@ impl Recorder {
     /// `id` is that in the stamps of the deployment.
     pub fn new(host: &Host, project: &Project, id: String) -> Self {
         let state = if host.shows_own_parameters { State::NotBegun } else { State::Unrecorded };
-        Self { place: RecordPlace::of(host, project), id, state }
+        Self { place: RecordPlace::of(host, project), last_unnamed: LastUnnamed::of(host, project), id, state }
     }
 
     /// Call it before any change. Further calls do nothing.
@@ -103,7 +117,12 @@ impl Recorder {
         }
         // A single change cannot stop halfway, and the host may complete it without this client.
         let record = LastDeployment { finished: steps.len() == 1, ..self.record(&continued, &own, steps.iter()) };
-        self.state = match self.place.write(host, &record) {
+        // In this order, a failure in between cannot make an earlier record pass for the last.
+        let written = self.place.write(host, &record).and_then(|()| match &mut self.last_unnamed {
+            Some(last) if !is_repetition => last.claim(host),
+            _ => Ok(()),
+        });
+        self.state = match written {
             Ok(()) => State::Begun { previous, own, continued },
             Err(error) if takes_no_record(&error) => State::Unrecorded,
             Err(error) => return Err(error.context("cannot record the deployment, so nothing was changed")),
@@ -138,7 +157,8 @@ impl Recorder {
             Some(previous) => self.place.write(host, previous),
             None => host.client.delete(&self.place.0).map(drop),
         });
-        warn_if_stale(written);
+        let last_unnamed = self.last_unnamed.as_ref().filter(|_| left.is_empty());
+        warn_if_stale(written.and_then(|()| last_unnamed.map_or(Ok(()), |last| last.give_back(host))));
     }
 
     fn replaced(&self, step: &Step, version: &VersionSummary) -> ReplacedVersion {

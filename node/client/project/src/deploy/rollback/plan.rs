@@ -8,12 +8,14 @@ use whisp_public_api::bodies::{
 use crate::{
     Error, Project,
     app::rollout,
-    deploy::record::{in_service, written_by},
+    deploy::record::{LastUnnamed, in_service, written_by},
     host::{self, Host},
     problem::one_line,
 };
 
 const DEPLOY_EARLIER: &str = "deploy the earlier commit with `whisp deploy`";
+const OTHER_PACKAGES: &str = "a manifest with other packages was deployed since, and without `project.name` it may be \
+                              this project's; roll back from its checkout";
 
 #[derive(Default)]
 pub(super) struct RollbackPlan {
@@ -74,11 +76,16 @@ impl RollbackPlan {
     pub fn of(host: &Host, project: &Project, record: &LastDeployment) -> Result<Self, Error> {
         let has_replaced = !record.replaced.is_empty();
         let mut plan = Self { other_changes: record.other_changes.clone(), has_replaced, ..Self::default() };
+        if let Some(last) = LastUnnamed::of(host, project)
+            && !last.is_this_project(host)?
+        {
+            plan.objections.push(OTHER_PACKAGES.to_owned());
+        }
         for replaced in record.replaced.iter().rev() {
             // Projects without a name share a record if they have the same packages.
             let is_declared = project.entities.iter().any(|entity| entity.id() == ("actions", replaced.name.clone()));
             if project.declared_name.is_none() && !is_declared {
-                plan.objections
+                plan.obstacles
                     .push(format!("{} is not in this manifest, and may be another project's", subject(replaced)));
             }
             plan.add(host, replaced)?;
