@@ -23,7 +23,7 @@ use whisp_entities::EntityError;
 use whisp_feeds::{Feeds, Reading};
 use whisp_public_api::bodies::dependents::{Dependent, Effect, Kind, Reason};
 
-pub(crate) use self::{changes::ChangeCheck, departure::DepartureCheck};
+pub(crate) use self::{changes::ChangeCheck, departure::DepartureCheck, work::WorkReader};
 
 /// A check that takes longer has no answer.
 const TIME_LIMIT: Duration = Duration::from_secs(20);

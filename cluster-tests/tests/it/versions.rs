@@ -4,6 +4,7 @@ use std::{fs, process::Command, time::Duration};
 
 use cluster_tests::{
     client::Api,
+    client_command::ClientCommand,
     cluster::{Cluster, RELAXED, with_config},
     feeds::TestFeed,
     node::{TestNode, program},
@@ -61,6 +62,62 @@ fn the_default_history_shows_weak_keys_nothing_and_is_encrypted_with_the_next_up
     }
     update(&api, &json!({ "annotations": [{ "key": "keep-versions", "value": 5 }] }));
     invoker.get("/actions/a?version=0.0.1").expect(200);
+}
+
+/// Updates `a` to a version that keeps no history.
+fn replace_without_history(api: &Api, label: &str) {
+    let mut definition = returning(label, 0);
+    definition["annotations"] = json!([{ "key": "keep-versions", "value": 0 }]);
+    api.put("/actions/a?overwrite=true", &definition).expect(200);
+}
+
+/// Returns the ID of the call, and the path that reads its version by revision.
+fn delay_version(api: &Api, version: &str, delay: &str) -> (String, String) {
+    let versions = api.get("/versions/a").expect(200);
+    let revision = &versions.as_array().unwrap().iter().find(|it| it["version"] == version).unwrap()["revision"];
+    let id = api.post(&format!("/delayed-calls/a?delay={delay}&version={version}"), &json!({})).activation_id();
+    (id, format!("/actions/a?version=r{revision}"))
+}
+
+#[test]
+fn an_update_leaves_waiting_calls_the_versions_that_they_name() {
+    let node = TestNode::start(program(), with_config(RELAXED));
+    let api = node.api();
+    for label in ["earlier", "current"] {
+        api.put("/actions/a?overwrite=true", &returning(label, 0)).expect(200);
+    }
+    let calls =
+        [("0.0.1", "earlier"), ("0.0.2", "current")].map(|(it, label)| (delay_version(&api, it, "2s").0, label));
+    let (_, retained) = delay_version(&api, "0.0.1", "30d");
+    replace_without_history(&api, "new");
+    for (id, label) in calls {
+        assert_eq!(api.record(&id, TIMEOUT)["response"]["result"], json!({ "code": label }));
+    }
+
+    api.post(&retained, &json!({})).expect(404);
+    api.get(&retained).expect(200);
+    let user = ClientCommand::new(&node);
+    assert!(user.fails(1, &["action", "history", "a", "--clear"]).contains("of a deleted version would fail"));
+    user.ok(&["action", "history", "a", "--clear", "--force"]);
+    api.get(&retained).expect(404);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_retained_version_goes_after_its_last_call() {
+        let node = TestNode::start(program(), with_config(RELAXED));
+        let api = node.api();
+        let [waiting, ended] = [("0.0.1", "30d"), ("0.0.2", "0")].map(|(version, delay)| {
+            replace_without_history(&api, version);
+            delay_version(&api, version, delay).1
+        });
+        replace_without_history(&api, "new");
+        api.get(&ended).expect(200);
+        wait::until(2 * TIMEOUT, "the release", || api.get(&ended).status == 404);
+        api.get(&waiting).expect(200);
+    }
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub struct Action {
     pub current: Version,
     pub canary: Option<Canary>,
     history: Vec<Version>,
+    /// Every earlier version, which stays for the work that names it.
+    replaced: Vec<Version>,
 }
 
 #[derive(Debug, Clone)]
@@ -81,14 +83,22 @@ impl Entities {
         }
         let action = self.action(target).ok_or(Unresolved::Missing)?;
         match (choice, &action.canary) {
-            (Choice::Pinned(revision), _) => {
-                action.versions().find(|version| version.revision == revision).ok_or(Unresolved::Missing)
-            }
+            (Choice::Pinned(revision), _) => action
+                .versions()
+                .chain(&action.replaced)
+                .find(|version| version.revision == revision)
+                .ok_or(Unresolved::Missing),
             (_, None) => Ok(&action.current),
             (_, Some(canary)) if canary.weight == Weight::Zero => Ok(&canary.stable),
             (Choice::Drawn(revision), Some(canary)) if revision != action.current.revision => Ok(&canary.stable),
             (_, Some(_)) => Ok(&action.current),
         }
+    }
+
+    /// [`Self::resolve`] for new work, which cannot name a version that has left the history.
+    pub fn resolve_anew(&self, target: Target, choice: Choice) -> Result<&Version, Unresolved> {
+        let version = self.resolve(target, choice)?;
+        self.action(target).and_then(|action| action.versions().find(|one| *one == version)).ok_or(Unresolved::Missing)
     }
 
     /// Why components of a sequence, or of the sequences in it, cannot be resolved.
@@ -149,9 +159,11 @@ impl Entities {
     }
 
     fn store(&mut self, target: Target, mut current: Version, weight: Option<Weight>) {
-        let (mut canary, mut history) = (None, Vec::new());
+        let (mut canary, mut history, mut replaced) = (None, Vec::new(), Vec::new());
         if let Some(old) = self.actions.remove(&target) {
             current.number = old.current.number + 1;
+            replaced = old.replaced;
+            replaced.push(old.current.clone());
             let stable = old.canary.map_or_else(|| old.current.clone(), |canary| canary.stable);
             canary = weight.map(|weight| Canary { stable, weight });
             if current.definition.keeps_history {
@@ -159,7 +171,7 @@ impl Entities {
                 history.push(old.current);
             }
         }
-        self.actions.insert(target, Action { current, canary, history });
+        self.actions.insert(target, Action { current, canary, history, replaced });
     }
 }
 

@@ -428,7 +428,7 @@ impl Model {
             return None;
         }
         let key = self.work[&work].key;
-        Some(match self.entities.resolve(target, letter.step.choice) {
+        Some(match self.entities.resolve_anew(target, letter.step.choice) {
             Ok(_) => self.admission(key, &[202], &[429]),
             Err(Unresolved::Missing | Unresolved::Unbound) => self.admission(key, &[409], &[409, 429]),
             Err(Unresolved::Forbidden) => self.admission(key, &[403], &[403, 429]),

@@ -3,7 +3,7 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::{
     EntityName, FullyQualifiedName,
-    waiting::{WaitingSelection, WorkGroup},
+    waiting::{self, WaitingSelection, WorkGroup},
 };
 use whisp_base::task::{self, boxed};
 use whisp_cluster::raft::Groups;
@@ -100,16 +100,23 @@ impl ChangeCheck<'_> {
     /// Only work whose caller chose a version needs it.
     async fn of_versions(&self, action: FullyQualifiedName, change: &Change) -> Result<Option<Dependent>, EntityError> {
         let (full_name, mut deleted) = (action.to_string(), self.entities.versions(action).await?);
+        // Clearing a history also deletes the versions that only waiting calls retain.
+        let clears_holds = change.version.is_none() && self.groups.has_level(waiting::LEVEL);
+        let survivor = deleted.first().filter(|_| clears_holds).map(|current| current.revision);
         deleted.retain(|version| {
             let is_named = |text: &String| *text == version.version || *text == format!("r{}", version.revision);
             !version.current && change.version.as_ref().is_none_or(is_named)
         });
-        if deleted.is_empty() {
+        if deleted.is_empty() && !clears_holds {
             return Ok(None);
         }
+        let is_deleted = |revision: u64| match survivor {
+            Some(current) => revision != current,
+            None => deleted.iter().any(|version| version.revision == revision),
+        };
         let is_doomed = |group: &WorkGroup| {
             matches!(group, WorkGroup::Accepted { pinned: Some((name, revision)), .. }
-                if *name == full_name && deleted.iter().any(|version| version.revision == *revision))
+                if *name == full_name && is_deleted(*revision))
         };
         let mut count: u64 = 0;
         for selection in [WaitingSelection::Delayed, WaitingSelection::Unfinished] {

@@ -23,7 +23,7 @@ const MAX_DEAD_LETTERS: u32 = 2000;
 
 /// Actions have the names under which they were called.
 #[derive(Debug, Default)]
-pub(super) struct Work {
+pub(crate) struct Work {
     pub delayed: BTreeMap<String, u64>,
     pub active: Vec<Active>,
     /// The action and the reducer of each running map.
@@ -32,7 +32,7 @@ pub(super) struct Work {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct WorkReader<'a> {
+pub(crate) struct WorkReader<'a> {
     pub groups: &'a Groups,
     pub invoker: &'a Invoker,
     pub namespace: &'a EntityName,

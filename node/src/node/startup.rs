@@ -80,8 +80,12 @@ impl Node {
         let sockets = public_api::listen(&shared, plain_sockets, tls, dashboard, admin.tls.as_ref())?;
         let rollout_driver = apps::start_rollouts(&shared, &execution, &features.apps);
         apps::start_schedules(&shared, &execution, &feeds, &rollout_driver);
-        let release_holds =
-            crate::hold_release::run(cluster.groups.clone(), execution.entities.clone(), rollout_driver.clone());
+        let release_holds = crate::hold_release::run(
+            cluster.groups.clone(),
+            execution.entities.clone(),
+            execution.invoker.clone(),
+            rollout_driver.clone(),
+        );
         task::spawn_on(work.handle(), release_holds);
         let serving = Serving::default();
         let (api_server, listeners) = public_api::start(&shared, &execution, features, &admin, &serving, sockets)?;

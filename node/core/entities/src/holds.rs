@@ -1,4 +1,5 @@
-//! Retains the version that serves a map. [`protocol::hold`] describes how a hold is stored.
+//! Retains the version that serves a map, or that waiting calls name (`calls`). [`protocol::hold`] describes how a hold is
+//! stored.
 //!
 //! `meta` and the map's shard have no common transaction, so a hold is taken before its map starts, and released after
 //! the shard has reported the end. Meanwhile the version counts as in service.
@@ -6,6 +7,7 @@
 //! Only an action's own namespace holds a version, because the owner of a shared action must be able to withdraw one.
 //! Another namespace's map lasts as long as its version stays in service.
 
+mod calls;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +29,8 @@ use raft_store::{
 };
 use whisp_base::task::boxed;
 
+pub use self::calls::is_for_calls;
+pub(crate) use self::calls::{RecentHolds, plan_withdrawal};
 use crate::{
     DiskUse, Entities, EntityError, Source, resolved::ResolvedAction, transactions::unchanged, versions::read_copy,
 };
@@ -59,7 +63,7 @@ impl VersionHolds {
         map: ActivationId,
     ) -> Result<(HeldVersion, Arc<ResolvedAction>), EntityError> {
         self.entities.0.groups.require_level(FeatureLevel::V5, "Maps need")?;
-        if self.list(format!("{caller}/")).await?.len() >= MAX_HOLDS {
+        if self.list_of_maps(format!("{caller}/")).await?.len() >= MAX_HOLDS {
             let text =
                 format!("The namespace has {MAX_HOLDS} unfinished or recently requested maps. Try again in a minute.");
             return Err(EntityError::refused(ErrorCode::TooManyRequests, text));
@@ -127,6 +131,12 @@ impl VersionHolds {
     pub async fn list(&self, prefix: String) -> Result<Vec<HoldKey>, EntityError> {
         self.entities.reading(move |entities| list(&entities.0.meta, &prefix)).await
     }
+
+    /// Those of [`Self::list`] that maps have taken.
+    #[boxed]
+    pub async fn list_of_maps(&self, prefix: String) -> Result<Vec<HoldKey>, EntityError> {
+        Ok(self.list(prefix).await?.into_iter().filter(|hold| !is_for_calls(hold)).collect())
+    }
 }
 
 fn held_version(chosen: &ResolvedAction, taken_at: Revision) -> HeldVersion {
@@ -142,14 +152,20 @@ fn held_version(chosen: &ResolvedAction, taken_at: Revision) -> HeldVersion {
 /// Copies the version of `hold`, which is the `newest` one or the stable one of its canary.
 fn plan_hold(hold: &HoldKey, newest: Revision) -> MetaTxn {
     let name = &hold.action;
-    let [action, code] = if hold.revision == newest {
+    let source = if hold.revision == newest {
         [MetaKey::Entity(name.clone()), MetaKey::Code(name.clone())]
     } else {
         archive_keys(name, hold.revision)
     };
+    let conditions = vec![unchanged(name, Some(newest)), Condition::Exists(source[0].clone())];
+    plan_copy(hold, source, conditions)
+}
+
+/// Stores `hold` with copies of an entity and its inline code.
+fn plan_copy(hold: &HoldKey, [action, code]: [MetaKey; 2], conditions: Vec<Condition>) -> MetaTxn {
     let [entry, action_copy, code_copy] = hold.meta_keys();
     MetaTxn {
-        conditions: vec![unchanged(name, Some(newest)), Condition::Exists(action.clone())],
+        conditions,
         ops: vec![
             MetaOp::Put { key: entry, value: Vec::new(), list: None },
             MetaOp::Copy { from: action, to: action_copy },
@@ -177,7 +193,7 @@ pub(crate) fn read(meta: &MetaReader, hold: &HoldKey) -> Result<Option<(Action, 
     }
 }
 
-/// The `revision` of the action `name` with its inline code, if any map holds it.
+/// The `revision` of the action `name` with its inline code, if it has any hold.
 pub(crate) fn find(
     meta: &MetaReader,
     name: &FullyQualifiedName,

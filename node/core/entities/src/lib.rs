@@ -121,6 +121,7 @@ const MAX_REMOVAL_ON_FULL_DISK: u64 = 128 << 10;
 pub struct EntityCaches {
     actions: ActionCache,
     pinned: PinnedCache,
+    recent_holds: holds::RecentHolds,
     version_facts: FactsCache,
     limits: LimitsCache,
     rule_ordering: RuleOrderingCache,
@@ -175,6 +176,7 @@ impl EntityCaches {
                 MetaChange::Reset => {
                     self.actions.0.clear();
                     self.pinned.0.clear();
+                    self.recent_holds.0.clear();
                     self.rule_ordering.0.clear();
                     self.entity_changes.fetch_add(1, Ordering::SeqCst);
                     self.limits.0.clear();
@@ -187,6 +189,7 @@ impl EntityCaches {
     fn invalidate(&self, name: &FullyQualifiedName) {
         self.actions.0.invalidate(name);
         self.pinned.0.invalidate(&(name.clone(), None));
+        self.recent_holds.0.invalidate(&(name.clone(), None));
     }
 }
 

@@ -176,7 +176,8 @@ impl Entities {
                 break;
             }
         }
-        for hold in holds::list(meta, &format!("{namespace}/"))? {
+        // The hold of calls outlasts them, so it is no evidence of a user.
+        for hold in holds::list(meta, &format!("{namespace}/"))?.into_iter().filter(|hold| !holds::is_for_calls(hold)) {
             if holds::read(meta, &hold)?.is_some_and(|(version, _)| uses_secret(&version)) {
                 users.push(format!("the map {}", hold.map));
             }

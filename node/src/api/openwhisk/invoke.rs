@@ -11,13 +11,15 @@ use actix_web::{
     web::Bytes,
 };
 use protocol::{
-    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, activation::ActivationDocument,
+    Activation, ActivationId, ActivationStatus, ErrorCode, FullyQualifiedName, RawJson, activation::ActivationDocument,
     annotations::is_feed, dropped_output, messages,
 };
 use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
+    EntityError,
     arguments::{Arguments, ArgumentsError},
     auth::Role,
+    holds::VersionHolds,
     resolved::ResolvedAction,
 };
 use whisp_invoke::{Invocation, Invoked};
@@ -108,6 +110,9 @@ pub(crate) async fn invoke_when(
     // Free the body now: the call may wait for a minute.
     drop(body);
     check_runnable(call, &action).await?;
+    if pin.is_some() {
+        Box::pin(retain_version(call, &action, &wanted)).await?;
+    }
     let invoker = &call.state.invoker;
     let transaction_id =
         ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait)
@@ -137,6 +142,17 @@ pub(crate) async fn invoke_when(
     // From now on the work counts as part of its shard's backlog.
     drop(permit);
     Ok(bound.mark(Box::pin(wanted.await_result(call, bound.id)).await))
+}
+
+/// Keeps updates from deleting the version that `call` names before it has run.
+async fn retain_version(call: &Call, action: &ResolvedAction, wanted: &Wanted) -> Result<(), EntityError> {
+    let holds = VersionHolds::new(call.state.entities.clone());
+    match holds.take_for_call(&action.action.fqn(), action.revision.unpinned()).await {
+        gone @ Err(EntityError::Refused(ErrorCode::NotFound, _)) => gone,
+        // A blocking call needs no disk space to run, and its caller sees a failure.
+        Err(_) if wanted.wait.is_some() => Ok(()),
+        outcome => outcome,
+    }
 }
 
 /// Whether `call` waits for a built-in feed action. Its limits must not keep a namespace from stopping the feed that uses

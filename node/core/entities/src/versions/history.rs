@@ -9,7 +9,7 @@ use whisp_public_api::bodies::versions::{FailedVersion, VersionSummary};
 
 use super::{Selector, index::archived};
 use crate::{
-    DiskUse, Entities, EntityError,
+    DiskUse, Entities, EntityError, holds,
     rollouts::{Rollout, RolloutLog},
 };
 
@@ -69,14 +69,15 @@ impl Entities {
         .await
     }
 
-    /// Deletes one earlier version of `name`, or all of them, and returns their number.
+    /// Deletes one earlier version of `name`, or all of them, and returns their number. Unlike an update, it also takes
+    /// them from the calls that wait for them, because their owner must be able to withdraw a version.
     #[doc(hidden)]
     pub async fn delete_versions(
         &self,
         name: FullyQualifiedName,
         selector: Option<Selector>,
     ) -> Result<usize, EntityError> {
-        self.write_versions(name, DiskUse::Shrinks, move |_, mut versions| {
+        self.write_versions(name, DiskUse::Shrinks, move |entities, mut versions| {
             let deleted = match selector {
                 Some(selector) => vec![versions.earlier(selector)?],
                 None => versions.edit.history.versions.clone(),
@@ -88,7 +89,14 @@ impl Entities {
                 )));
             }
             deleted.iter().for_each(|id| versions.edit.delete(*id));
-            Ok((deleted.len(), versions.into_txn()))
+            let withdrawals =
+                holds::plan_withdrawal(&entities.0.meta, &versions.current.fqn(), |revision| match selector {
+                    Some(_) => deleted.iter().any(|id| id.revision == revision),
+                    None => revision != versions.id.revision,
+                })?;
+            let mut txn = versions.into_txn();
+            txn.ops.extend(withdrawals);
+            Ok((deleted.len(), txn))
         })
         .await
     }

@@ -4,7 +4,7 @@
 //!
 //! | The work's revision | What runs |
 //! | --- | --- |
-//! | Is [pinned](protocol::Revision::pinned) | That version, or nothing if it has been deleted and no map holds it |
+//! | Is [pinned](protocol::Revision::pinned) | That version, or nothing if it has been deleted and has no [hold](crate::holds) |
 //! | Is that of the current version | The current version, unless it is a candidate with weight 0 |
 //! | Any other, during a canary | The stable version |
 //! | Any other | The current version, as in OpenWhisk |
@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use protocol::{
-    Activation, EntityName, FullyQualifiedName, RawJson, Revision,
+    Activation, EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision,
     command::{AcceptedWork, MetaKey},
     entity::{Parameter, history::VersionId},
     envelope::UNRESOLVED,
@@ -297,17 +297,19 @@ fn read_log(source: &impl Source, app: &FullyQualifiedName) -> Result<RolloutLog
 
 fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {
     let source = &entities.0.meta;
-    if let Selector::Revision(revision) = selector
-        && let Some((action, code)) = holds::find(source, &location.home, revision)?
-    {
-        return Ok(location.resolved(action, revision.pinned(), code, Role::Pinned));
-    }
-    consistently(source, &location.home, |edit| {
+    let listed = consistently(source, &location.home, |edit| {
         let (revision, action, code) = stored_action(source, &location.home)?;
         let current = VersionId { revision, version: action.version };
         let found = selector.find(edit.history.versions.into_iter().chain([current]));
         let id = found.map_err(|error| with_history_hint(error, Retention::of(entities, &action).count()))?;
         let (action, code) = if id == current { (action, code) } else { archived(source, &location.home, id)? };
         Ok(location.resolved(action, id.revision.pinned(), code, Role::Pinned))
-    })
+    });
+    // The history comes first, because an update encrypts only that copy with the current key.
+    if let (Err(EntityError::Refused(ErrorCode::NotFound, _)), Selector::Revision(revision)) = (&listed, selector)
+        && let Some((action, code)) = holds::find(source, &location.home, revision)?
+    {
+        return Ok(location.resolved(action, revision.pinned(), code, Role::Pinned));
+    }
+    listed
 }

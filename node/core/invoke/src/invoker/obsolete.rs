@@ -68,7 +68,7 @@ impl ObsoleteContainers {
     async fn is_current(&self, pool: &PoolSpec) -> Result<bool, EntityError> {
         let (context, id) = (&self.0.0.context, &pool.id);
         let holds = VersionHolds::new(context.entities.clone());
-        let is_held = !holds.list(HoldKey::prefix(&id.action, id.revision)).await?.is_empty();
+        let is_held = !holds.list_of_maps(HoldKey::prefix(&id.action, id.revision)).await?.is_empty();
         let pin = is_held.then_some(Selector::Revision(id.revision));
         let action = context.entities.resolve_version(&id.action.path.namespace, &id.action, pin).await?;
         let Some(work) = self.0.warm_up_work(&action) else { return Ok(false) };

@@ -17,7 +17,8 @@ use raft_store::mistakes::{self, Regression};
 use whisp_base::clock;
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{
-    EntityError, auth::Principal, incarnation::Incarnation, resolve::invoked_name, versions::Selector,
+    EntityError, auth::Principal, holds::VersionHolds, incarnation::Incarnation, resolve::invoked_name,
+    versions::Selector,
 };
 
 use super::{Invoker, tasks::MAX_UNFINISHED};
@@ -167,6 +168,8 @@ impl Invoker {
             (Version::Pinned(revision), _) if !mistakes::has(Regression::RedrivesDeletedVersion) => {
                 let pin = Some(Selector::Revision(revision));
                 entities.resolve_version(caller, &name, pin).await.map_err(version_gone)?;
+                let held = VersionHolds::new(entities.clone()).take_for_call(&work.action, revision).await;
+                held.map_err(missing(RedriveError::VersionGone, &name))?;
             }
             _ => {}
         }
