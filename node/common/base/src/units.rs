@@ -115,7 +115,11 @@ fn duration(text: &str) -> Result<Duration, Reason> {
         "w" | "week" | "weeks" => ("h", 7 * 24),
         other => (other, 1),
     };
-    let span: Span = format!("{zero}{}{units}", number.trim_end()).parse().map_err(|_| Reason::Malformed)?;
+    let number = number.trim_end();
+    let span: Span = format!("{zero}{number}{units}").parse().map_err(|_| {
+        let is_well_formed = number.parse::<u128>().is_ok() && format!("1{units}").parse::<Span>().is_ok();
+        if is_well_formed { Reason::TooLarge } else { Reason::Malformed }
+    })?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| Reason::Calendar)?;
     Ok(Duration::try_from(duration).map_err(|_| Reason::Negative)? * factor)
 }
@@ -283,7 +287,7 @@ mod tests {
             ("30s1m", "or \"7d\""),
             ("1s1s", "or \"7d\""),
             ("1m-1s", "or \"7d\""),
-            ("18446744073709551615w", "or \"7d\""),
+            ("18446744073709551615w", "it is too large"),
             ("6M", "write m or a number of days"),
             ("6 M", "write m or a number of days"),
             ("P6M", "so write a number of days"),
