@@ -42,9 +42,17 @@ fn every_route_wants_its_owner() {
             let named = named.trim_end_matches("/retry");
             // A list names the namespace, a package's actions the package, if they are only to be read.
             let resource = match (*method, named) {
-                (_, "/actions" | "/triggers" | "/rules" | "/activations" | "/limits" | "/apikeys/k" | "/uploads/h") => {
-                    "it-owner".to_owned()
-                }
+                (
+                    _,
+                    "/actions"
+                    | "/triggers"
+                    | "/rules"
+                    | "/activations"
+                    | "/limits"
+                    | "/apikeys/k"
+                    | "/uploads/h"
+                    | "/last-deployments/p",
+                ) => "it-owner".to_owned(),
                 (_, named) if named.starts_with("/maps") => "it-owner".to_owned(),
                 ("GET" | "POST", "/actions/p" | "/actions/p/a" | "/delayed-calls/p/a") => "it-owner/p".to_owned(),
                 (_, named) if named.starts_with("/dead-letters") || named.starts_with("/tasks") => {

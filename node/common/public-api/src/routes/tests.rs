@@ -51,7 +51,9 @@ fn no_path_hides_another() {
 #[test]
 fn every_route_of_a_namespace_needs_a_key_and_no_viewer_changes_anything() {
     for spec in NamespaceRoute::all().map(RouteTable::spec).chain(StateRoute::all().map(RouteTable::spec)) {
-        let lowest = if spec.methods[0] == "GET" { Role::Viewer } else { Role::Invoker };
+        // The check of dependents only reads, but its question needs a body.
+        let only_reads = spec.methods[0] == "GET" || spec.path == NamespaceRoute::FindDependents.spec().path;
+        let lowest = if only_reads { Role::Viewer } else { Role::Invoker };
         assert!(spec.role >= Some(lowest), "{spec:?}");
     }
 }
