@@ -293,7 +293,7 @@ impl Client {
         match self.get(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "ordering-keys"]).query("count", true)) {
             Ok(_) => Ok(true),
             // An earlier release answers 403 for an unknown route, unless the key is an owner's.
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(false),
+            Err(error) if error.lacks_route() => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -303,7 +303,7 @@ impl Client {
     pub fn warning_about_forks(&self) -> Result<Option<&'static str>, Error> {
         let has_forks = match self.get_as::<Value>(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "builds"])) {
             Ok(support) => support["forks"] == true,
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => false,
+            Err(error) if error.lacks_route() => false,
             Err(error) => return Err(error),
         };
         Ok((!has_forks).then_some("`fork` has no effect, because the host is older than Whisp 0.6"))

@@ -28,7 +28,7 @@ impl Findings {
             let part = DependentsQuery { project: query.project.clone(), changes: changes.to_vec() };
             let found = match client.post(&Route::new(["namespaces", namespace, "dependents"]), &part) {
                 Ok(reply) => reply.json::<Dependents>().map(|answer| answer.dependents),
-                Err(error) if lacks_route(&error) => ask_previous_release(client, namespace, changes),
+                Err(error) if error.lacks_route() => ask_previous_release(client, namespace, changes),
                 Err(error) => Err(error),
             };
             match found {
@@ -105,18 +105,13 @@ fn describe(dependent: &Dependent) -> String {
     dependent.remedy.as_ref().map_or_else(|| dependent.to_string(), |remedy| format!("{dependent}; {remedy}"))
 }
 
-/// An earlier release answers 403 for an unknown route, unless the key is an owner's.
-fn lacks_route(error: &Error) -> bool {
-    matches!(error.status(), Some(400 | 403..=405))
-}
-
 /// Whisp 0.7 can only count delayed calls. A host that cannot even do that is OpenWhisk, or will refuse the key anyway.
 fn ask_previous_release(client: &Client, namespace: &str, changes: &[Change]) -> Result<Vec<Dependent>, Error> {
     let Some(removal) = changes.iter().find(|change| change.effect != Effect::Replace) else { return Ok(Vec::new()) };
     let all = Route::new(["namespaces", namespace, "delayed-calls"]).query("count", true);
     let count = |route: &Route| client.get(route).map(|body| body["activations"].as_u64().unwrap_or(0));
     let total = match count(&all) {
-        Err(error) if lacks_route(&error) => return Ok(Vec::new()),
+        Err(error) if error.lacks_route() => return Ok(Vec::new()),
         total => total?,
     };
     let text = "only delayed calls were checked, because the host runs an earlier release";

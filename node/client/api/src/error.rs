@@ -85,6 +85,12 @@ impl Error {
         self.api().map(|error| error.status)
     }
 
+    /// Whether the host may lack the route or its feature level. An earlier release answers 403 for an unknown route, unless
+    /// the key is an owner's.
+    pub fn lacks_route(&self) -> bool {
+        matches!(self.status(), Some(400 | 403..=405))
+    }
+
     pub fn is_not_found(&self) -> bool {
         self.status() == Some(404)
     }

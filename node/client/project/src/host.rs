@@ -286,7 +286,7 @@ impl Host {
     /// The versions of `action`, beginning with the current one. Empty on a host without versions.
     pub fn versions(&self, action: &Name) -> Result<Vec<VersionSummary>, Error> {
         match self.client.get_as(&route("versions", action)) {
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(Vec::new()),
+            Err(error) if error.lacks_route() => Ok(Vec::new()),
             read => read.map_err(|error| error.context(format_args!("cannot read the versions of {action}"))),
         }
     }
@@ -335,7 +335,7 @@ impl Host {
     fn served_apis(&self) -> Result<Option<Value>, Error> {
         match self.client.get(&Route::new(["namespaces", &self.namespace, "apis"])) {
             Ok(listing) => Ok(Some(listing)),
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(None),
+            Err(error) if error.lacks_route() => Ok(None),
             Err(error) => Err(error.context("cannot list the APIs")),
         }
     }

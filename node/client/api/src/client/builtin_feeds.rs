@@ -17,7 +17,7 @@ impl Client {
         }
         let route = Route::new(["namespaces", trigger.namespace.as_str(), "feeds"]).query("name", &trigger.entity);
         let feeds: Vec<FeedSummary> = match self.get_as(&route.query("limit", 1)) {
-            Err(error) if matches!(error.status(), Some(400 | 403..=405)) => return Ok(None),
+            Err(error) if error.lacks_route() => return Ok(None),
             feeds => feeds?,
         };
         let feed = feeds.iter().find(|feed| feed.name == trigger.entity.as_str());

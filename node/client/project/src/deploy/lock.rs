@@ -44,7 +44,7 @@ impl DeploymentLock {
         loop {
             match host.client.put(&route, &json!({})) {
                 Ok(_) => return Ok(Self::renewed(host.client.clone(), route)),
-                Err(error) if matches!(error.status(), Some(400 | 403..=405)) => return Ok(Self::default()),
+                Err(error) if error.lacks_route() => return Ok(Self::default()),
                 Err(error) if error.status() == Some(HELD_BY_ANOTHER) && Instant::now() < deadline => {}
                 Err(error) => return Err(error.context("nothing was changed, because the project cannot be locked")),
             }

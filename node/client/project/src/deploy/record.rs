@@ -64,7 +64,7 @@ fn stage_name(project: &Project) -> Option<&str> {
 
 /// A host below feature level 8 says so, or lacks the route. A key that may not write fails at its first change.
 fn takes_no_record(error: &Error) -> bool {
-    matches!(error.status(), Some(400 | 403..=405))
+    error.lacks_route()
 }
 
 /// The version that gets the calls, or most of them. `versions` begins with the current one.

@@ -58,7 +58,7 @@ pub(super) fn find(host: &Host, named: &Named) -> Result<Vec<(Omission, String)>
 /// Null on a host without the feature: OpenWhisk, an older release, or a cluster below its feature level.
 fn read(host: &Host, route: &Route) -> Result<Value, Error> {
     match host.client.get(route) {
-        Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(Value::Null),
+        Err(error) if error.lacks_route() => Ok(Value::Null),
         read => read.map_err(|error| error.context(format_args!("cannot read {}", route.path()))),
     }
 }

@@ -17,7 +17,7 @@ pub fn closed_actions(client: &Client) -> Result<Vec<ClosedAction>, Error> {
     }
     match client.get_as::<Listing>(&Route::new(["namespaces", DEFAULT_NAMESPACE, "apis"])) {
         Ok(listing) => Ok(listing.closed),
-        Err(error) if matches!(error.status(), Some(400 | 403..=405)) => Ok(Vec::new()),
+        Err(error) if error.lacks_route() => Ok(Vec::new()),
         Err(error) => Err(error.context("cannot list the APIs")),
     }
 }
