@@ -14,9 +14,9 @@
 //! | `notifications` | Delivers the notices of incidents |
 //! | `rollouts` | Drives the rollouts of apps |
 //! | `app_schedules` | Follows the schedules that apps' versions declare |
-//! | `hold_release` | Ends the holds that are no longer needed |
 //! | `record_deletion` | Deletes records on the request of an owner or an operator |
 //! | `dependents` | Finds what depends on a thing that is about to be deleted or replaced |
+//! | `hold_release` | Ends the holds that are no longer needed |
 //! | `admin` | The admin API, and the diagnosis of the cluster |
 //! | `incidents` | Turns failures and the diagnosis into incidents |
 //! | `api` | The HTTP API |
