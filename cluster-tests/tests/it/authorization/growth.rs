@@ -29,6 +29,8 @@ const REASONS: &[(&str, &str)] = &[
     ("GET ~/metrics", "it returns the series of every function"),
     ("GET ~/logsearch", "it examines up to 1,000 records for a match"),
     ("DELETE ~/secrets/{secretName}", "it checks that none of the namespace's actions and feeds uses the secret"),
+    ("POST ~/dependents", "it searches the namespace's entities and unfinished work for names, which have no index"),
+    ("GET /users/dependents?subject=tester", "it counts the user's calls among the namespace's unfinished work"),
     ("GET /status", "it checks that the code and the kind of every action are there"),
     ("GET /overview", "it checks that the code of every action is there"),
     ("GET ~/dead-letters", "it returns every dead letter"),
