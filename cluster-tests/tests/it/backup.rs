@@ -1,7 +1,7 @@
 //! A cluster is backed up under writes, and another one goes on from there.
 
 mod apps;
-mod first_start;
+pub mod first_start;
 mod maps;
 mod offline;
 mod scheduled;

@@ -7,7 +7,7 @@ use super::*;
 const DAY_SECONDS: i64 = 86_400;
 
 /// A node that has not started yet, with a backup of `old`.
-fn restored(old: &mut TestNode, options: Options) -> TestNode {
+pub fn restored(old: &mut TestNode, options: Options) -> TestNode {
     let (folder, mut new) = (tempfile::tempdir().expect("a folder"), TestNode::new(program(), options));
     let file = folder.path().join("backup");
     old.command(&["cluster", "backup", text(&file)]);

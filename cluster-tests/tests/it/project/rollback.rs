@@ -4,6 +4,7 @@ use cluster_tests::{apps::Visitor, client::Api, client_command::ClientCommand, n
 use serde_json::{Value, json};
 
 use super::{deploy::edit, start};
+use crate::backup::first_start::restored;
 
 const MANIFEST: &str = "project:
   name: shop
@@ -159,6 +160,33 @@ fn a_project_without_a_name_undoes_only_its_own_last_deployment() {
     check_out(&[("a", "f", 2)]);
     refused(&user, &["--force"], "action a/other is not in this manifest");
     assert_eq!(["a/f", "a/other"].map(|name| versions(&node.api(), name).len()), [2, 2]);
+}
+
+#[test]
+fn the_record_belongs_to_its_namespace_goes_with_a_purge_and_is_in_a_backup() {
+    let (mut old, user) = start(Options::default());
+    user.write("manifest.yaml", MANIFEST);
+    user.ok(&["deploy"]);
+    edit(&user, "price: 1", "price: 2");
+    user.ok(&["deploy"]);
+
+    let new_user = || {
+        let other = ClientCommand::with_key(&old, &old.create_user("other"));
+        other.write("manifest.yaml", MANIFEST);
+        refused(&other, &[], "has recorded no deployment");
+        other
+    };
+    new_user().ok(&["deploy"]);
+    old.command(&["user", "delete", "other"]);
+    old.command(&["user", "purge", "other", "--yes"]);
+    new_user();
+
+    let mut new = restored(&mut old, Options::default());
+    new.start_again();
+    let user = ClientCommand::new(&new);
+    user.write("manifest.yaml", MANIFEST);
+    user.ok(&["rollback"]);
+    assert_eq!(total(&new.api()), json!({ "price": 1, "tax": 1 }));
 }
 
 mod slow {
