@@ -46,8 +46,8 @@ mod slow {
 
         restart_as(&mut cluster.nodes[0], &current());
         cluster.settle();
-        let warnings = deploy(&new, &cluster, "mixed");
-        assert!(warnings.contains("release") && !warnings.contains("migrated mixed"), "{warnings}");
+        assert!(new.fails(1, &["app", "deploy", "shop", "shop"]).contains("--no-release"));
+        deploy(&old, &cluster, "mixed");
         assert!(new.ok(&["app", "list"]).contains("0.0.2"));
         for command in
             ["restart shop", "run shop -- true", "scale shop worker=1", "schedule set shop a --cron @daily -- true"]
