@@ -6,7 +6,6 @@ use protocol::{
     EntityName,
     cancel::{Active, ActiveQuery},
     delay::{DelayedQuery, DelayedSelection},
-    level::FeatureLevel,
     peer::leader::{Found, Query},
     retry::{DeadLetterQuery, PageStart},
     waiting::{self, WaitingQuery, WaitingSelection, WorkGroup},
@@ -46,9 +45,6 @@ impl WorkReader<'_> {
     }
 
     pub async fn active(self) -> Result<Vec<Active>, EntityError> {
-        if !self.groups.has_level(FeatureLevel::V2) {
-            return Ok(Vec::new());
-        }
         let query = ActiveQuery { namespace: self.namespace.clone(), id: None, name: None, limit: MAX_LISTED + 1 };
         let active = self.invoker.active(query).await?;
         if active.len() > MAX_LISTED as usize { Err(too_many("unfinished calls")) } else { Ok(active) }
@@ -105,9 +101,6 @@ impl WorkReader<'_> {
 
     /// They are only worth telling, so those beyond the limit are left out.
     async fn dead_letters(self) -> Result<BTreeMap<String, u64>, EntityError> {
-        if !self.groups.has_level(FeatureLevel::V2) {
-            return Ok(BTreeMap::new());
-        }
         let (namespace, start) = (self.namespace.clone(), PageStart::First);
         let query = DeadLetterQuery { namespace, start, limit: MAX_DEAD_LETTERS, max_payload_bytes: 0 };
         let Found::DeadLetters(page) = self.query(Query::DeadLetters(query)).await? else { return Err(unexpected()) };
