@@ -4,7 +4,7 @@ use protocol::{
     FullyQualifiedName,
     app::{self, NATIVE_IMAGE},
     built::{self, BuildRecord},
-    entity::{ExecBody, Parameters, exec::CodeBody},
+    entity::{Entity, ExecBody, Parameters, exec::CodeBody},
     level::FeatureLevel,
 };
 use whisp_plan::{
@@ -12,7 +12,7 @@ use whisp_plan::{
     settings::{self, BUILD_ANNOTATION, NATIVE, build_command},
 };
 
-use crate::{Entities, EntityError, actions::PutAction};
+use crate::{CachedSource, Entities, EntityError, Source, actions::PutAction};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BuildScope {
@@ -118,8 +118,17 @@ impl Entities {
         Ok(self.0.groups.require_level(FeatureLevel::V3, "Builds need")?)
     }
 
+    /// Every update with code asks, so a cached entity is read on this thread.
     async fn stored_annotations(&self, name: &FullyQualifiedName) -> Result<Parameters, EntityError> {
-        Ok(self.replaced(name).await?.known.map(|(_, action)| action.annotations).unwrap_or_default())
+        let stored = match CachedSource(&self.0.meta).entity(name) {
+            Ok(stored) => stored,
+            Err(_) => {
+                let name = name.clone();
+                self.reading(move |entities| entities.0.meta.entity(&name)).await?
+            }
+        };
+        let Some((_, Entity::Action(action))) = stored else { return Ok(Parameters::default()) };
+        Ok(action.annotations)
     }
 
     /// An invalid setting, which only an old release can have stored, counts as none.
