@@ -31,7 +31,6 @@ pub mod http;
 pub mod kafka;
 pub mod load;
 pub mod machine;
-#[doc(hidden)]
 pub mod page;
 pub mod peers;
 pub mod plot;
@@ -42,7 +41,6 @@ pub mod saved;
 pub mod sections;
 mod shaped_lan;
 mod shaped_link;
-#[doc(hidden)]
 pub mod sign_in;
 mod slow_link;
 pub mod whisp;

@@ -177,7 +177,6 @@ impl Cluster {
     }
 
     /// The same on `host`.
-    #[doc(hidden)]
     pub fn begin_on(host: &Host, program: PathBuf, like: Options, key: &str, fill: impl FnOnce(&Path)) -> Self {
         Self::begin_at(Place::on(host), program, like, key, fill)
     }
@@ -215,13 +214,11 @@ impl Cluster {
     }
 
     /// Adds a node on loopback that joins through the others once the test starts it.
-    #[doc(hidden)]
     pub fn add_stopped(&mut self) -> &mut TestNode {
         self.add(Place::on_loopback())
     }
 
     /// The same on `host`.
-    #[doc(hidden)]
     pub fn add_stopped_on(&mut self, host: &Host) -> &mut TestNode {
         self.add(Place::on(host))
     }

@@ -60,7 +60,6 @@ impl TestFeed {
     }
 
     /// A feed that the user with `key` has created before.
-    #[doc(hidden)]
     pub fn existing(node: &TestNode, key: &str, trigger: &str, action: &str) -> Self {
         let api = Api::new(node.address(), key);
         Self { api, key: key.to_owned(), trigger: trigger.to_owned(), action: action.to_owned() }

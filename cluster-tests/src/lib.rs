@@ -41,11 +41,9 @@ pub mod gate;
 pub mod https;
 mod layout;
 pub mod machine;
-#[doc(hidden)]
 pub mod maps;
 pub mod network;
 pub mod node;
-#[doc(hidden)]
 pub mod notifications;
 pub mod packages;
 pub mod proc;
@@ -54,7 +52,6 @@ pub mod servers;
 pub mod slow_disks;
 pub mod transcript;
 pub mod wait;
-#[doc(hidden)]
 pub mod workers;
 
 /// May this process do what root does?

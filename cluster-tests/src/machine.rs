@@ -54,7 +54,6 @@ pub fn own(test: impl FnOnce() + Send + 'static) {
 }
 
 /// Like [`own`], for a test that makes a [`Disk`]. Also skips it without loop devices.
-#[doc(hidden)]
 pub fn own_with_disks(test: impl FnOnce() + Send + 'static) {
     if host::require_loop_devices() {
         own(test);

@@ -166,7 +166,6 @@ impl Network {
     }
 
     /// Limits the traffic between `host` and all other hosts together, in each direction. The caller's is not limited.
-    #[doc(hidden)]
     pub fn limit_bandwidth(&self, host: usize, bits_per_second: u32) {
         self.switch.shapers().insert(host, [Shaper::new(bits_per_second); 2]);
     }

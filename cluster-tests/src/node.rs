@@ -53,7 +53,6 @@ pub fn program() -> PathBuf {
 ///
 /// # Panics
 /// If that has not been built.
-#[doc(hidden)]
 pub fn client_only_program() -> PathBuf {
     let executable = std::env::current_exe().expect("the path of this executable");
     let directories = executable.ancestors().skip(1).take(2);
@@ -234,7 +233,6 @@ impl TestNode {
     }
 
     /// Changes `--memory` for the next start.
-    #[doc(hidden)]
     pub fn set_memory(&mut self, memory: &'static str) {
         self.options.memory = memory;
     }

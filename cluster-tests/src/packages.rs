@@ -74,7 +74,6 @@ pub fn adobe_state() -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// Why it could not be installed, in one line.
-#[doc(hidden)]
 pub fn postgres_client() -> Result<PathBuf, String> {
     install("npm-pg", &["pg/package.json", "pg/package-lock.json"], |folder| npm_ci(&locks().join("pg"), folder))
 }

@@ -10,7 +10,6 @@ pub mod mosquitto;
 pub mod oidc;
 pub mod pebble;
 pub mod postgres;
-#[doc(hidden)]
 pub mod redis;
 pub mod rotel;
 pub mod seaweedfs;

@@ -26,7 +26,6 @@ use std::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-#[doc(hidden)]
 pub use self::steps::{Step, StepKind, steps};
 use crate::background::Background;
 
@@ -81,7 +80,6 @@ impl Reader {
     ///
     /// # Panics
     /// If the directory cannot be created.
-    #[doc(hidden)]
     pub fn remote(launcher: Vec<String>, home: &str, path: &str) -> Self {
         let login = [("PATH", path), ("PWD", home), ("HOME", home)];
         let login = BTreeMap::from(login.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -127,7 +125,6 @@ impl Reader {
     ///
     /// # Panics
     /// Like [`Self::follow`].
-    #[doc(hidden)]
     pub fn take(&mut self, step: &Step) {
         let text = self.substitute(&step.text);
         if let Some(command) = text.strip_suffix(" &").filter(|_| step.is_command()) {
@@ -145,7 +142,6 @@ impl Reader {
     }
 
     /// `text` after the replacements.
-    #[doc(hidden)]
     pub fn substitute(&self, text: &str) -> String {
         self.replacements.iter().fold(text.to_owned(), |text, (shown, real)| text.replace(shown, real))
     }
@@ -154,7 +150,6 @@ impl Reader {
     ///
     /// # Panics
     /// If one of its commands fails.
-    #[doc(hidden)]
     pub fn run_script(&mut self, script: &str) {
         println!("$ {script}");
         self.run(&format!("set -ae\n{script}"), ANY_LINES);
@@ -164,7 +159,6 @@ impl Reader {
     ///
     /// # Panics
     /// If one keeps running.
-    #[doc(hidden)]
     pub fn wait_for_jobs(&mut self) -> Vec<ExitStatus> {
         self.jobs.iter_mut().map(Background::wait).collect()
     }

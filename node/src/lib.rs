@@ -53,7 +53,6 @@ mod record_deletion;
 mod rollouts;
 mod shared_settings;
 mod sso;
-#[doc(hidden)]
 pub mod workers;
 
 pub use whisp_base::clock;

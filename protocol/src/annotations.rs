@@ -14,14 +14,12 @@ pub const REQUIRE_WHISK_AUTH: &str = "require-whisk-auth";
 /// Web action: handles `OPTIONS` and CORS itself. See [`has_web_custom_options`].
 pub const WEB_CUSTOM_OPTIONS: &str = "web-custom-options";
 /// Web action: a failure is a 500 that reveals nothing, and bodies need no base64.
-#[doc(hidden)]
 pub const WEB_STRICT: &str = "web-strict";
 /// Action: arguments cannot override its parameters. See [`is_final`].
 pub const FINAL: &str = "final";
 /// Action: its code receives the caller's key. See [`provides_api_key`].
 pub const PROVIDE_API_KEY: &str = "provide-api-key";
 /// Action or binding: whether the code gets a credential for the caller's state. See [`provides_state`].
-#[doc(hidden)]
 pub const PROVIDE_STATE: &str = "provide-state";
 /// Action: starts a composition. See [`crate::entity::Action::is_conductor`].
 pub const CONDUCTOR: &str = "conductor";
@@ -32,23 +30,18 @@ pub const EXEC: &str = "exec";
 /// Action: its retry policy.
 pub const RETRY: &str = "retry";
 /// Action: how many of its calls must fail to open an incident. See [`crate::incident::threshold`].
-#[doc(hidden)]
 pub const FAILURE_ALERT: &str = "failure-alert";
 /// Action: how many earlier versions are kept.
 pub const KEEP_VERSIONS: &str = "keep-versions";
 /// Action: how many initialized containers the cluster keeps for it.
 pub const MIN_WARM: &str = "min-warm";
 /// Action: its containers are forks of one that has run its top level. See [`forks`].
-#[doc(hidden)]
 pub const FORK: &str = "fork";
 /// Action: the secrets that become its environment variables.
-#[doc(hidden)]
 pub const SECRETS: &str = "whisp-secrets";
 /// Action: the name of the single file that its code was read from, for stack traces. See [`source_file`].
-#[doc(hidden)]
 pub const SOURCE_FILE: &str = "whisp-source";
 /// Rule: its activations run in order per key. See [`crate::ordering::rule`].
-#[doc(hidden)]
 pub const ORDERED: &str = "ordered";
 /// Binding: its provider. Set by the server.
 pub const BINDING: &str = "binding";
@@ -56,7 +49,6 @@ pub const BINDING: &str = "binding";
 pub const PARAMETERS: &str = "parameters";
 
 /// The value of [`SOURCE_FILE`], if it is a file's name of at most 255 bytes.
-#[doc(hidden)]
 pub fn source_file(annotations: &Parameters) -> Option<String> {
     let name: String = serde_json::from_str(annotations.get(SOURCE_FILE)?.as_str()).ok()?;
     let is_valid = name.len() <= 255 && name.contains('.') && !name.contains(|c: char| c == '/' || c.is_control());
@@ -90,7 +82,6 @@ pub fn is_final(annotations: &Parameters) -> bool {
 }
 
 /// Whether the function asks for forks. Only the JSON value `true` counts.
-#[doc(hidden)]
 pub fn forks(annotations: &Parameters) -> bool {
     is_true(annotations, FORK)
 }
@@ -101,7 +92,6 @@ pub fn provides_api_key(annotations: &Parameters) -> bool {
 }
 
 /// `None` if the annotation is absent. Only the JSON value `true` allows the credential.
-#[doc(hidden)]
 pub fn provides_state(annotations: &Parameters) -> Option<bool> {
     annotations.get(PROVIDE_STATE).map(|value| value.as_str() == "true")
 }

@@ -222,7 +222,6 @@ impl App {
 }
 
 /// The annotations among `given` that would make an action something that an app cannot be.
-#[doc(hidden)]
 pub fn unsupported_annotations(given: &Parameters) -> impl Iterator<Item = &'static str> {
     let candidates = [
         (WEB_EXPORT, annotations::is_web_exported(given)),

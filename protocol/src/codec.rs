@@ -63,7 +63,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 /// Like [`encode`], with integers and lengths of variable width. Only the state of a shard at feature level 6 has these.
-#[doc(hidden)]
 pub fn encode_compact<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     // As in `encode`, neither step can fail for our own types.
     let size = bincode::DefaultOptions::new().serialized_size(value).expect("sizing our own types");
@@ -73,7 +72,6 @@ pub fn encode_compact<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     bytes
 }
 
-#[doc(hidden)]
 pub fn is_compact(bytes: &[u8]) -> bool {
     bytes.first() == Some(&COMPACT)
 }
@@ -82,7 +80,6 @@ pub fn is_compact(bytes: &[u8]) -> bool {
 ///
 /// # Errors
 /// As [`decode`].
-#[doc(hidden)]
 pub fn decode_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let [COMPACT, rest @ ..] = bytes else { return decode(bytes) };
     bincode::DefaultOptions::new().deserialize(rest).map_err(DecodeError::Malformed)

@@ -42,7 +42,6 @@ pub enum CommandBody {
     Shard(Vec<ShardOp>),
     /// Ops proposed while the nodes' clocks are disputed. The command has the earliest clock's time, and new expiry
     /// times count from `spread_ms` later. It is proposed once `meta` is at level 6, whatever the shard's level.
-    #[doc(hidden)]
     DisputedShard {
         spread_ms: u64,
         ops: Vec<ShardOp>,
@@ -95,7 +94,6 @@ pub enum MetaCommand {
     ReopenSession { expired: SessionId, node_name: String },
     /// Deletes the session record of a departed node, if `session` is its newest and has ended. Every shard must have
     /// fenced it. [`MetaReply::SessionExpired`] says whether the record was deleted.
-    #[doc(hidden)]
     ForgetSession { session: SessionId },
 }
 
@@ -163,7 +161,6 @@ pub enum MetaOp {
     Copy { from: MetaKey, to: MetaKey },
     /// Makes an archived version of an action the current one again, with its code and its original `revision`, so that
     /// its containers stay valid. Does nothing if the version is absent.
-    #[doc(hidden)]
     Reinstate { action: FullyQualifiedName, revision: Revision, updated_ms: u64 },
 }
 
@@ -275,28 +272,20 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Finished`], or [`ShardReply::Dropped`] if there is no such unfinished work.
     Cancel(Cancel),
     /// Answered with [`ShardReply::Purged`].
-    #[doc(hidden)]
     Purge(Arc<PurgeOp>),
     /// Answered with [`ShardReply::Kv`].
-    #[doc(hidden)]
     Kv(Arc<kv::Write>),
     /// Answered with [`ShardReply::Finished`].
-    #[doc(hidden)]
     Incident(Arc<crate::incident::IncidentOp>),
     /// Answered with [`ShardReply::Accepted`] or [`ShardReply::MapRefused`].
-    #[doc(hidden)]
     Map(Arc<crate::map::MapOp>),
     /// Rejects all further commands of these sessions, and deletes what the shard keeps for their nodes. Answered with
     /// [`ShardReply::Finished`].
-    #[doc(hidden)]
     ForgetSessions(Arc<crate::forgotten::ForgottenSessions>),
     /// Answered with [`ShardReply::Accepted`] or [`ShardReply::Duplicate`].
-    #[doc(hidden)]
     AddCalls(Arc<crate::call_stats::AddCalls>),
     /// Answered with [`ShardReply::Accepted`].
-    #[doc(hidden)]
     RetireSeries(Arc<crate::call_stats::RetireSeries>),
-    #[doc(hidden)]
     Delay(Arc<crate::delay::DelayOp>),
 }
 
@@ -380,18 +369,13 @@ pub enum ShardReply {
         /// The batch was full.
         more: bool,
     },
-    #[doc(hidden)]
     Purged {
         /// Repeating the op may delete more.
         more: bool,
     },
-    #[doc(hidden)]
     Kv(kv::Outcome),
-    #[doc(hidden)]
     OrderingRefused(Box<crate::ordering::OrderingRefusal>),
-    #[doc(hidden)]
     MapRefused(crate::map::MapRefusal),
-    #[doc(hidden)]
     Delay(crate::delay::DelayReply),
 }
 

@@ -34,61 +34,42 @@ impl Table {
     pub const ARCHIVED_ACTIONS: Self = Self(14);
     pub const ARCHIVED_CODE: Self = Self(15);
     /// When a subject last lost a namespace.
-    #[doc(hidden)]
     pub const DELETED_USERS: Self = Self(16);
     /// The host names of apps.
-    #[doc(hidden)]
     pub const APP_HOSTS: Self = Self(17);
     /// The keys of this table and the next two begin with `{namespace}/`.
-    #[doc(hidden)]
     pub const SECRETS: Self = Self(18);
     /// Named keys with a role.
-    #[doc(hidden)]
     pub const ROLE_KEYS: Self = Self(19);
     /// When each of them was last used.
-    #[doc(hidden)]
     pub const KEY_USES: Self = Self(20);
     /// By namespace.
-    #[doc(hidden)]
     pub const QUOTAS: Self = Self(21);
     /// Who changed what. Keys begin with `{namespace}/`, or with `/` for the operators' changes.
-    #[doc(hidden)]
     pub const AUDIT: Self = Self(22);
     /// The progress of scheduled backups.
-    #[doc(hidden)]
     pub const BACKUPS: Self = Self(23);
     /// The rollouts of each app. This table and the next three are keyed by the action's name, and deleted with the action.
-    #[doc(hidden)]
     pub const APP_ROLLOUTS: Self = Self(24);
     /// How many workers each app runs.
-    #[doc(hidden)]
     pub const APP_SCALES: Self = Self(25);
     /// Which feeds are the schedules of each app.
-    #[doc(hidden)]
     pub const APP_SCHEDULES: Self = Self(26);
     /// Who may reach each app, and whether it requires HTTPS.
-    #[doc(hidden)]
     pub const APP_INGRESS: Self = Self(27);
     /// How much of an ACME CA's rate limits the cluster has used.
-    #[doc(hidden)]
     pub const ACME_RATE_LIMITS: Self = Self(28);
     /// When each app was created. It is keyed by the action's name, and deleted with the action.
-    #[doc(hidden)]
     pub const APP_INCARNATIONS: Self = Self(29);
     /// The URLs to which notices are posted. Keys begin with `{namespace}/`.
-    #[doc(hidden)]
     pub const NOTIFICATION_TARGETS: Self = Self(30);
     /// The schedules that belong to the versions of each app. It is keyed by the action's name, and deleted with the action.
-    #[doc(hidden)]
     pub const APP_SCHEDULE_SETS: Self = Self(35);
     /// See [`crate::hold`].
-    #[doc(hidden)]
     pub const VERSION_HOLDS: Self = Self(36);
     /// The unused uploads of each namespace, at the key `{namespace}/`.
-    #[doc(hidden)]
     pub const UPLOADS: Self = Self(38);
     /// The latest purge of each namespace, by its name.
-    #[doc(hidden)]
     pub const PURGES: Self = Self(39);
     /// The deployments that are under way in each namespace, at the key `{namespace}/`.
     pub const DEPLOYMENT_LOCKS: Self = Self(40);

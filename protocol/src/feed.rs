@@ -45,7 +45,6 @@ pub enum FeedOp {
     },
     /// Like [`FeedOp::Open`], and starts the feed's change log. A commit trims the log up to its position, which is the
     /// number of an event.
-    #[doc(hidden)]
     OpenWatch {
         feed: FeedId,
         namespace: EntityName,

@@ -37,7 +37,6 @@ pub struct Identity {
 
 /// Notes that a namespace lost a user, so that a later user of the same name does not inherit feeds or queued work.
 /// It is never removed, because dead letters and backoff have no age limit.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct UserDeletion {
     pub deleted_ms: u64,

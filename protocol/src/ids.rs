@@ -36,7 +36,6 @@ pub struct ShardId(pub u16);
 
 impl ShardId {
     /// The shard of all activations of `namespace`, among `shards`. Stored data depends on this function.
-    #[doc(hidden)]
     pub fn of(namespace: &EntityName, shards: u16) -> Self {
         let digest = Sha256::digest(namespace.as_str());
         let hash = digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte));

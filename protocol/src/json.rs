@@ -282,7 +282,6 @@ pub fn compact(text: &str) -> Cow<'_, str> {
 }
 
 /// A better message than that of `error`, if the parser of `text` has stopped at `NaN` or `Infinity`, which Python writes.
-#[doc(hidden)]
 pub fn non_finite_number(text: &str, error: &serde_json::Error) -> Option<String> {
     let rest = text.split('\n').nth(error.line().checked_sub(1)?)?.get(error.column().checked_sub(1)?..)?;
     let word = ["NaN", "Infinity"].into_iter().find(|word| rest.starts_with(word))?;

@@ -23,26 +23,19 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// Actions, packages and activations. The level of a cluster or shard that has none stored.
-    #[doc(hidden)]
     pub const V1: Self = Self(1);
     /// Every [`Feature`], and rolling changes of Raft timers.
-    #[doc(hidden)]
     pub const V2: Self = Self(2);
     /// Envelopes for work, the start times of accepted work, a list of deleted users, purges, state, and apps.
-    #[doc(hidden)]
     pub const V3: Self = Self(3);
     /// Feeds, their work and apps that belong to a namespace instead of a user.
-    #[doc(hidden)]
     pub const V4: Self = Self(4);
     /// The incarnations of apps, and redrives that wait for their schedule's unfinished run.
-    #[doc(hidden)]
     pub const V5: Self = Self(5);
     /// Incidents, dead letters and the failures of maps keep the cause of an error, the sessions of departed nodes are
     /// forgotten, and maps halve batches and follow current limits.
-    #[doc(hidden)]
     pub const V6: Self = Self(6);
     /// The level of release 0.7.0.
-    #[doc(hidden)]
     pub const V7: Self = Self(7);
     /// The level of release 0.8.0.
     pub const V8: Self = Self(8);
@@ -136,7 +129,6 @@ pub struct NotFinalized {
 }
 
 /// The refusal of something that needs a higher level than the cluster has.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{what_needs} feature level {required}, but the cluster is at level {level}. Upgrade every node, then run `whisp cluster finalize`."

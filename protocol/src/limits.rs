@@ -200,7 +200,6 @@ impl EffectiveLimits {
 
 /// The names of one action limit.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct LimitNames {
     /// In OpenWhisk's messages.
     noun: &'static str,
@@ -212,21 +211,16 @@ pub struct LimitNames {
     pub of_namespace: &'static str,
 }
 
-#[doc(hidden)]
 pub const MEMORY: LimitNames =
     LimitNames { noun: "memory size", unit: " MB", setting: "limits.memory", of_namespace: "ActionMemory" };
-#[doc(hidden)]
 pub const TIMEOUT: LimitNames =
     LimitNames { noun: "duration", unit: " milliseconds", setting: "limits.timeout", of_namespace: "ActionTimeout" };
-#[doc(hidden)]
 pub const LOGS: LimitNames =
     LimitNames { noun: "log size", unit: " MB", setting: "limits.logs", of_namespace: "ActionLogs" };
-#[doc(hidden)]
 pub const CONCURRENCY: LimitNames =
     LimitNames { noun: "concurrency", unit: "", setting: "limits.concurrency", of_namespace: "ActionConcurrency" };
 
 /// Follows the refusal of a payload or result.
-#[doc(hidden)]
 pub const PAYLOAD_HINT: &str =
     "The limit is set by limits.payload_size, and the namespace's maxPayloadSize can lower it.";
 

@@ -3,7 +3,6 @@
 //! A map, its inputs and their outcomes are in the namespace's shard. An *item* is one call, with one input or a batch.
 //! `apply` derives it from a [`WorkTemplate`] when the map's window has room. Replicas must agree on all constants here.
 
-#[doc(hidden)]
 pub mod isolation;
 pub mod outcome;
 pub mod query;

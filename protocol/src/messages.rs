@@ -3,7 +3,6 @@
 //! Source: apache/openwhisk `common/scala/.../core/http/ErrorResponse.scala` (object `Messages`),
 //! `ActivationResult.scala`.
 
-#[doc(hidden)]
 pub mod phrases;
 
 use std::fmt::Display;
@@ -116,9 +115,7 @@ pub const DISK_FULL: &str =
 // Not from OpenWhisk, which has no Raft cluster of its own that could reject a write.
 pub const NO_LEADER: &str = "The cluster has no leader: too few nodes are reachable, or an election is in progress.";
 pub const NOT_CONFIRMED: &str = "The write was not confirmed in time. It may still take place.";
-#[doc(hidden)]
 pub const READ_TIMEOUT: &str = "The read was not answered in time. Try again later.";
-#[doc(hidden)]
 pub const OVER_DISK_SHARE: &str = "The records and queued calls of the namespace exceed their share of a low disk, so \
     calls that are non-blocking or have a key are refused. `whisp activation delete` and `whisp activation cancel` \
     free space.";

@@ -18,7 +18,6 @@ pub mod raft;
 #[cfg(test)]
 mod tests;
 pub mod timers;
-#[doc(hidden)]
 pub mod token;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -64,7 +63,6 @@ pub trait PeerCall: Serialize + DeserializeOwned + Send + Sync + 'static {
     const ID: u16;
     const LANE: Lane;
     /// Whether the call measures a link or carries a token, and so never passes through a third node.
-    #[doc(hidden)]
     const IS_DIRECT: bool = false;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 }

@@ -11,7 +11,6 @@ use crate::{
 };
 
 /// Tells every node, including one that was away, that a namespace was purged. It is never removed.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PurgeMarker {
     /// The revision at which the namespace had lost its last user. What nodes hold of earlier generations is void.

@@ -24,7 +24,6 @@ pub mod annotation {
     /// Marks a blocking sequence or composition that continues although its caller got an error instead of 202.
     pub const UNCONFIRMED: &str = "unconfirmed";
     /// Marks an [`UNCONFIRMED`] flow that found the backlog full. Its steps run once.
-    #[doc(hidden)]
     pub const UNRETRIED: &str = "unretried";
 }
 
@@ -45,7 +44,6 @@ const KEPT: u128 = ((1 << 80) - 1) & !RANDOM;
 const STEP: u128 = 0x1e37_79b9_7f4a_7c15;
 
 /// Whether `later` is one of the attempts that follow `earlier`. This follows from the ids, without a record.
-#[doc(hidden)]
 pub fn is_later_attempt(earlier: ActivationId, later: ActivationId) -> bool {
     let [earlier, later] = [earlier, later].map(|id| u128::from_be_bytes(*id.as_bytes()));
     let reaches = |steps: u32| ((earlier & RANDOM) + STEP * u128::from(steps)) & RANDOM == later & RANDOM;
@@ -53,13 +51,11 @@ pub fn is_later_attempt(earlier: ActivationId, later: ActivationId) -> bool {
 }
 
 /// The part of `id` that is not its time, from which that of each later attempt follows.
-#[doc(hidden)]
 pub fn random_bits(id: ActivationId) -> u128 {
     u128::from_be_bytes(*id.as_bytes()) & (KEPT | RANDOM)
 }
 
 /// The [`random_bits`] that the attempts before `id` would have, the nearest first.
-#[doc(hidden)]
 pub fn earlier_random_bits(id: ActivationId) -> impl Iterator<Item = u128> {
     let bits = random_bits(id);
     let before = move |steps: u32| (bits & KEPT) | ((bits & RANDOM).wrapping_sub(STEP * u128::from(steps)) & RANDOM);

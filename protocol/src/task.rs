@@ -23,15 +23,12 @@ pub mod annotation {
     /// Marks a task that was stopped because its node shut down.
     pub const INTERRUPTED: &str = "interrupted";
     /// Marks a task whose command certainly did not run.
-    #[doc(hidden)]
     pub const NOT_STARTED: &str = "notStarted";
     /// Marks an interactive task whose client was still following it when it failed. It opens no incident.
-    #[doc(hidden)]
     pub const ATTENDED: &str = "attended";
     /// Marks a tick of a schedule that ran no command.
     pub const SKIPPED: &str = "skipped";
     /// The revision at which the app of a tick was created, if that was at feature level 5 or later.
-    #[doc(hidden)]
     pub const INCARNATION: &str = "incarnation";
 }
 

@@ -74,7 +74,6 @@ pub enum Counter {
     /// Invocations that are admitted, and neither answered nor accepted yet.
     InFlight(EntityName),
     /// The admitted invocations of all keys in the current minute. From feature level 6.
-    #[doc(hidden)]
     Calls(EntityName),
 }
 

@@ -73,7 +73,6 @@ pub fn usage_of(record: &Activation) -> Option<(UsageKey, Totals)> {
 }
 
 /// [`usage_of`] at `level`. From level 3, an activation that failed before its code ran is counted but not billed.
-#[doc(hidden)]
 pub fn usage_at(level: FeatureLevel, record: &Activation) -> Option<(UsageKey, Totals)> {
     let (key, totals) = usage_of(record)?;
     // Only a response that came from a container has a size.

@@ -61,13 +61,11 @@ impl DeletedRanges {
 
 impl Store {
     /// Whether [`Self::compact_deleted`] has something to do.
-    #[doc(hidden)]
     pub fn has_deleted(&self) -> bool {
         !self.inner.deleted_ranges.pending.lock().is_empty() && !self.inner.space.is_full()
     }
 
     /// Rewrites the files that hold deleted records and payloads. It leaves them while the disk is full. Blocks.
-    #[doc(hidden)]
     pub fn compact_deleted(&self) {
         let (inner, ranges) = (&self.inner, &self.inner.deleted_ranges);
         ranges.is_compacting.store(true, Ordering::SeqCst);

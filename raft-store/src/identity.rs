@@ -44,7 +44,6 @@ pub struct Member {
 }
 
 /// The cluster tokens that a node knows.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq)]
 pub struct Tokens {
     /// [`Identity::token`], with which the node sends.
@@ -115,7 +114,6 @@ impl Store {
     }
 
     /// The tokens of a node that has an identity.
-    #[doc(hidden)]
     pub fn tokens(&self) -> Result<Tokens, StoreError> {
         let others = self.inner.db.get(TOKENS_KEY)?.map(|bytes| codec::decode(&bytes)).transpose();
         let others = others.map_err(|error| StoreError::unreadable("the node's tokens", &error))?;
@@ -124,7 +122,6 @@ impl Store {
     }
 
     /// Replaces the tokens atomically and durably. Blocks.
-    #[doc(hidden)]
     pub fn set_tokens(&self, tokens: &Tokens) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         batch.put(TOKENS_KEY, codec::encode(&(&tokens.secondary, &tokens.retired)));

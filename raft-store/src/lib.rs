@@ -66,20 +66,16 @@ mod view;
 mod wal;
 pub mod wire;
 
-#[doc(hidden)]
 pub use access_counts::AccessCounts;
-#[doc(hidden)]
 pub use apply::activations::UnblockedWork;
 pub use apply::{activations::ShardChange, meta::MetaChange};
 pub use config::{LOG_STEP_BYTES, Timers, config};
 pub use error::{OpenError, StoreError};
 pub use flusher::FlushStats;
 pub use identity::{Identity, Member, Tokens};
-#[doc(hidden)]
 pub use log_bound::OverdueEntries;
 pub use log_bound::keep_log_short;
 pub use log_store::{EntryTooLarge, LogStore, READ_BYTES, check_size};
-#[doc(hidden)]
 pub use offline::StoreCopy;
 pub use options::{Faults, InstallStage, Options};
 pub use protocol::backup;

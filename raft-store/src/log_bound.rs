@@ -140,7 +140,6 @@ impl OverdueEntries {
 }
 
 impl Store {
-    #[doc(hidden)]
     pub fn overdue_entries(&self, group: GroupId) -> OverdueEntries {
         self.inner.group(group).overdue.clone()
     }

@@ -179,7 +179,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`] if the disk cannot be read.
-    #[doc(hidden)]
     pub fn last_log_id(&self, group: GroupId) -> Result<Option<LogId>, StoreError> {
         let log = self.log(group);
         // In this order, a concurrent purge hides no entry.

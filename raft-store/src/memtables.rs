@@ -10,7 +10,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`] if the disk cannot be written.
-    #[doc(hidden)]
     pub fn flush_memtables(&self) -> Result<(), StoreError> {
         let inner = &self.inner;
         if inner.space.is_full() {

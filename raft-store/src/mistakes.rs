@@ -30,7 +30,6 @@ pub enum Mistake {
 pub const VARIABLE: &str = "WHISP_MISTAKE";
 
 /// A reverted fix of a feature interaction. The model test must detect each. [`Mistake`] is released and cannot grow.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Regression {
     /// A retryable flow whose next action is missing fails without a retry or a dead letter.
@@ -82,7 +81,6 @@ pub fn makes(mistake: Mistake) -> bool {
 }
 
 /// Whether `regression` is injected into this process.
-#[doc(hidden)]
 pub fn has(regression: Regression) -> bool {
     is_named(&regression)
 }

@@ -86,7 +86,6 @@ impl StoreCopy {
     }
 
     /// Like [`Self::apply_outbox`], with the outbox of `source`, which may be another node's store.
-    #[doc(hidden)]
     pub fn apply_outbox_of(&self, source: &Self, shard: ShardId, now_ms: u64) -> Result<u64, StoreError> {
         let machine = self.store.state_machine(GroupId::Shard(shard), Arc::new(()));
         let mut stored = 0;
@@ -136,7 +135,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`] if an entry is missing or unreadable, or on a disk error.
-    #[doc(hidden)]
     pub fn replay_log(&self, group: GroupId) -> Result<u64, StoreError> {
         let (machine, log) = (self.state_machine(group, Arc::new(())), self.log(group));
         // Entry 0 holds only the first membership, so an empty state may skip it.

@@ -134,13 +134,11 @@ impl SnapshotData {
     }
 
     /// Whether the last chunk has been read.
-    #[doc(hidden)]
     pub fn is_exhausted(&self) -> bool {
         matches!(&self.0, Data::Local(local) if local.next.is_none())
     }
 
     /// Like [`Self::next_chunk`], with `limit` in place of [`CHUNK_BYTES`].
-    #[doc(hidden)]
     pub fn next_chunk_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
         match &mut self.0 {
             Data::Local(local) => local.next_chunk(limit),

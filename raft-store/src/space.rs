@@ -123,7 +123,6 @@ impl Space {
     }
 
     /// The free bytes below which the disk is short now.
-    #[doc(hidden)]
     pub fn margin_bytes(&self) -> u64 {
         self.disk.margin()
     }
@@ -158,7 +157,6 @@ impl Space {
     }
 
     /// Waits until the disk is short.
-    #[doc(hidden)]
     pub async fn shortage(&self) {
         // `self` keeps the sender alive, so the wait cannot fail.
         let _ = self.disk.short.subscribe().wait_for(|short| *short).await;
@@ -172,7 +170,6 @@ impl Space {
     }
 
     /// The free space at the latest check.
-    #[doc(hidden)]
     pub fn last_free_bytes(&self) -> u64 {
         self.disk.free.load(Ordering::Relaxed)
     }

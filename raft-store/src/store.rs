@@ -60,9 +60,7 @@ const MAX_CACHED_READ: usize = 64 << 10;
 pub trait Observer: Send + Sync + 'static {
     fn meta_applied(&self, changes: &[MetaChange]);
     fn shard_applied(&self, shard: ShardId, changes: &[ShardChange]);
-    #[doc(hidden)]
     fn work_unblocked(&self, _shard: ShardId, _work: &[crate::UnblockedWork]) {}
-    #[doc(hidden)]
     fn timer_set(&self, _shard: ShardId) {}
 }
 

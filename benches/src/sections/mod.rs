@@ -55,7 +55,6 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 
-#[doc(hidden)]
 pub use self::catch_up::CatchUpOptions;
 use crate::{
     floor::{Interpreter, Runtime},
@@ -318,7 +317,6 @@ pub struct Options {
     pub soak: Option<Duration>,
     /// Profiles the nodes of every comparison after its measured rounds.
     pub profiler: Option<Profiler>,
-    #[doc(hidden)]
     pub catch_up: CatchUpOptions,
 }
 

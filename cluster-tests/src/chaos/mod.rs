@@ -41,10 +41,8 @@ pub mod invocations;
 pub mod latency;
 mod maps;
 mod notifications;
-#[doc(hidden)]
 pub mod operator;
 pub mod overload;
-#[doc(hidden)]
 pub mod partial;
 mod processes;
 pub mod quorum;

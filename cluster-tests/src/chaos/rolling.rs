@@ -172,7 +172,6 @@ pub fn restart_all_with(cluster: &mut Cluster, rate: usize, least: usize, stale:
 ///
 /// # Panics
 /// If a node does not start, or does not exit with 0.
-#[doc(hidden)]
 pub fn replace_all(cluster: &mut Cluster, rate: usize) -> Rolling {
     let size = cluster.nodes.len();
     for _ in 0..size {

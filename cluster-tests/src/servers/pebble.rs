@@ -28,7 +28,6 @@ pub struct Pebble {
 
 impl Pebble {
     /// The HMAC key of the external account `ops`.
-    #[doc(hidden)]
     pub const HMAC_KEY: &str = "test-key_test-key_test-key_test-key_test-key";
 
     /// Prepares Pebble without starting it, because it needs the port of a node whose configuration names it.
@@ -59,7 +58,6 @@ impl Pebble {
     }
 
     /// A release with renewal information, which Debian's lacks. It requires an external account.
-    #[doc(hidden)]
     pub fn recent() -> Option<Self> {
         Some(Self { program: installed("pebble")?.join("pebble"), requires_external_account: true, ..Self::new()? })
     }
@@ -113,7 +111,6 @@ impl Pebble {
     ///
     /// # Panics
     /// If Pebble does not know the certificate.
-    #[doc(hidden)]
     pub fn ask_for_renewal(&self, certificate: &[u8]) {
         let encoded = BASE64_STANDARD.encode(certificate);
         let pem = format!("-----BEGIN CERTIFICATE-----\n{encoded}\n-----END CERTIFICATE-----\n");
@@ -128,7 +125,6 @@ impl Pebble {
     ///
     /// # Panics
     /// The function panics if Pebble is not running.
-    #[doc(hidden)]
     pub fn relay(&self) -> impl Fn(&str) -> String + use<> {
         let (address, ca) = (self.address, self.server_ca.clone());
         move |request: &str| {
@@ -141,7 +137,6 @@ impl Pebble {
         }
     }
 
-    #[doc(hidden)]
     pub fn log(&self) -> String {
         self.server.log()
     }

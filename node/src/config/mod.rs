@@ -110,7 +110,6 @@ pub(crate) struct NodeConfig {
     pub implied_maximums: maximums::ImpliedMaximums,
     pub activations: Activations,
     /// `activations.max_call_depth`.
-    #[doc(hidden)]
     pub max_call_depth: u32,
     pub logs: whisp_invoke::logs::StoreLimits,
     pub idempotency: idempotency::KeyLimits,

@@ -21,22 +21,15 @@
 //! | [`oci`], [`registry`] | the same images in OCI format, and a local registry |
 
 pub mod cache;
-#[doc(hidden)]
 pub mod channel;
-#[doc(hidden)]
 pub mod frozen;
-#[doc(hidden)]
 pub mod full_node;
-#[doc(hidden)]
 pub mod generated;
-#[doc(hidden)]
 pub mod host;
 pub mod images;
 pub mod isolation;
-#[doc(hidden)]
 pub mod layers;
 mod modules;
-#[doc(hidden)]
 pub mod node_process;
 pub mod oci;
 mod ports;
@@ -44,7 +37,6 @@ pub mod registry;
 mod seed;
 mod skip;
 
-#[doc(hidden)]
 pub use modules::assert_in_module;
 pub use ports::free_address;
 pub use seed::seed;

@@ -8,7 +8,6 @@ use crate::document::{Document, Table};
 
 /// Carries the access of an app that is not public to its copies, which clients make by reading an action and writing
 /// it under another name. Responses with the code have this annotation, a write obeys it, and it is never stored.
-#[doc(hidden)]
 pub const ACCESS_ANNOTATION: &str = "whisp-access";
 
 /// Each level admits fewer callers than those before it. The order is stored.

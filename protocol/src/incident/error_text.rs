@@ -16,7 +16,6 @@ pub fn unmasked(record: &Activation) -> Option<String> {
 }
 
 /// The text of the error in a `result`, or in the arguments that a flow has made from it.
-#[doc(hidden)]
 pub fn of_result(result: &str) -> Option<String> {
     let error = member(result, "error").or_else(|| member(member(result, "params")?, "error"))?;
     let json = member(error, "message").unwrap_or(error);

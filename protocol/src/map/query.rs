@@ -33,7 +33,6 @@ pub enum MapQuery {
     },
     Running,
     /// The uuid of the key that the current run belongs to. It needs feature level 7.
-    #[doc(hidden)]
     Caller(ActivationId),
 }
 
@@ -57,7 +56,6 @@ pub enum MapAnswer {
     Page(Option<Box<OutcomePage>>),
     Parameters(Option<SharedParameters>),
     Running(Vec<ActivationId>),
-    #[doc(hidden)]
     Caller(Option<String>),
 }
 

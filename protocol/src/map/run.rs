@@ -150,12 +150,10 @@ impl SplitBudget {
     }
 
     /// Replaces [`Self::earn`] from level 7, for a call that has succeeded with `count` inputs.
-    #[doc(hidden)]
     pub fn earn_for_inputs(&mut self, count: u32) {
         *self = Self { units: (self.units + count * UNITS_PER_SUCCESS).min(MAX_SPLIT_BUDGET), denied: 0 };
     }
 
-    #[doc(hidden)]
     pub const fn is_spent(&self) -> bool {
         self.units == 0
     }

@@ -15,8 +15,6 @@ pub const DOES_NOT_EXIST: &str = " does not exist";
 /// In the log line that says that the installation at a container's first start has failed.
 pub const NOT_INSTALLED: &str = " not installed: ";
 /// Begins the log line that says why a function with the annotation `fork` has started as an ordinary container.
-#[doc(hidden)]
 pub const NOT_FORKED: &str = "The function starts without a fork, because";
 /// Begins the log line that names what the forks of a function have in common by mistake.
-#[doc(hidden)]
 pub const SHARED_BY_FORKS: &str = "All forks of the function share";

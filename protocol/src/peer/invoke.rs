@@ -46,7 +46,6 @@ impl PeerCall for RunStep {
 }
 
 /// [`RunHere`] for a task, which is always accepted work.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunTask {
     pub run: RunHere,

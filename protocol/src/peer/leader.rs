@@ -112,42 +112,30 @@ pub enum Query {
     /// Answered with [`Found::Active`].
     Active(ActiveQuery),
     /// Answered with [`Found::Remainder`]. From feature level 3.
-    #[doc(hidden)]
     Remainder { namespace: EntityName },
     /// Answered with [`Found::Kv`]. From feature level 3.
-    #[doc(hidden)]
     Kv { namespace: EntityName, read: kv::Read },
     /// Selects unfinished tasks. Answered with [`Found::Tasks`]. From feature level 4.
-    #[doc(hidden)]
     Tasks(ActiveQuery),
     /// Answered with [`Found::OrderingKeys`]. From feature level 4.
-    #[doc(hidden)]
     OrderingKeys(KeyQuery),
     /// Answered with [`Found::Predecessors`]. From feature level 4.
-    #[doc(hidden)]
     Predecessors { namespace: EntityName, ids: Vec<ActivationId> },
     /// Whether the ordering keys have room for consecutive fires with these terms. Answered with
     /// [`Found::OrderingAdmission`]. From feature level 4.
-    #[doc(hidden)]
     OrderingAdmission { namespace: EntityName, fires: Vec<Vec<OrderingTerms>> },
     /// Answered with [`Found::Incidents`]. From feature level 5.
-    #[doc(hidden)]
     Incidents { namespace: EntityName },
     /// The notices that follow the number `after`. Answered with [`Found::Notices`]. From feature level 5.
-    #[doc(hidden)]
     Notices { namespace: EntityName, after: u64 },
     /// Answered with [`Found::Maps`]. From feature level 5.
-    #[doc(hidden)]
     Maps { namespace: EntityName, query: MapQuery },
     /// Answered with [`Found::Calls`]. From feature level 6.
-    #[doc(hidden)]
     Calls { namespace: EntityName, query: CallQuery },
     /// Answered with [`Found::Delayed`]. From feature level 7.
-    #[doc(hidden)]
     Delayed(crate::delay::DelayedQuery),
     /// The number of the unfinished attempt `id`. Answered with [`Found::Count`], which is 0 for work without retries.
     /// From feature level 7.
-    #[doc(hidden)]
     Attempt { id: ActivationId },
     /// Answered with [`Found::Waiting`]. From feature level 8.
     Waiting(WaitingQuery),
@@ -181,29 +169,18 @@ pub enum Found {
     Binding(Option<Binding>),
     Outcome(Outcome),
     Active(Vec<Active>),
-    #[doc(hidden)]
     Remainder(Remainder),
-    #[doc(hidden)]
     Kv(kv::Answer),
     /// Each task is described by the record that it would get if it were lost.
-    #[doc(hidden)]
     Tasks(Vec<(Activation, ActiveState)>),
-    #[doc(hidden)]
     OrderingKeys(KeyPage),
     /// One for each id asked for: `None` unless that activation is blocked.
-    #[doc(hidden)]
     Predecessors(Vec<Option<Predecessor>>),
-    #[doc(hidden)]
     OrderingAdmission(Option<Box<OrderingRefusal>>),
-    #[doc(hidden)]
     Incidents(Vec<(IncidentKey, Incident)>),
-    #[doc(hidden)]
     Notices(NoticePage),
-    #[doc(hidden)]
     Maps(MapAnswer),
-    #[doc(hidden)]
     Calls(CallAnswer),
-    #[doc(hidden)]
     Delayed(crate::delay::DelayedPage),
     Waiting(WaitingPage),
 }

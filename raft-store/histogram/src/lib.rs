@@ -3,8 +3,6 @@
 //! openraft fills its histograms even without the feature `runtime-stats`, and Whisp never reads them. This crate is
 //! internal.
 
-#![doc(hidden)]
-
 use std::{fmt::Write, marker::PhantomData};
 
 const BUCKETS: usize = u64::BITS as usize + 1;

@@ -19,7 +19,6 @@ use crate::keys::{KeyReader, KeyWriter};
 pub const RECEIPT_PREFIX: &str = "~";
 
 /// The last write of a [writer](protocol::kv::writer), as the value of its receipt's key.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KvWriterReceipt {
     pub number: u64,

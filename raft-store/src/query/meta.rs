@@ -96,7 +96,6 @@ impl MetaReader {
     }
 
     /// The apps of `namespace`, most recently updated first. Below level 7, it returns all its actions.
-    #[doc(hidden)]
     pub fn app_candidates(&self, namespace: &EntityName) -> Result<Vec<FullyQualifiedName>, StoreError> {
         let (view, mut names) = (self.frozen(), Vec::new());
         let is_indexed = indexes::exist(&view)?;
@@ -114,7 +113,6 @@ impl MetaReader {
 
     /// The newest `limit` audit entries with a revision below `before`, the newest first. `trail` is the beginning of
     /// their keys up to the slash, or empty for all trails.
-    #[doc(hidden)]
     pub fn audit_entries(
         &self,
         trail: &str,
@@ -136,7 +134,6 @@ impl MetaReader {
     }
 
     /// The namespaces that have entities in `collection`.
-    #[doc(hidden)]
     pub fn namespaces_with(&self, collection: Collection) -> Result<BTreeSet<EntityName>, StoreError> {
         let mut namespaces = BTreeSet::new();
         scan_prefix(&self.frozen(), &[Counts::NUMBER], &mut |key, _| {
@@ -207,7 +204,6 @@ impl MetaReader {
     }
 
     /// The ended sessions of departed nodes, which [`Self::sessions`] omits.
-    #[doc(hidden)]
     pub fn forgotten_sessions(&self) -> Result<ForgottenSessions, StoreError> {
         Ok(apply::get::<Forgotten>(&self.frozen(), &())?.unwrap_or_default())
     }

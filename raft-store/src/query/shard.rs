@@ -184,28 +184,24 @@ impl ShardReader {
     }
 
     /// The estimated bytes of each namespace's records, before compression.
-    #[doc(hidden)]
     pub fn record_sizes(&self) -> Result<BTreeMap<EntityName, u64>, StoreError> {
         let view = self.frozen();
         super::record_sizes::by_namespace(&view, &days(&view)?)
     }
 
     /// The size of `namespace` in [`Self::record_sizes`], by name.
-    #[doc(hidden)]
     pub fn record_sizes_by_name(&self, namespace: &EntityName) -> Result<BTreeMap<Arc<str>, u64>, StoreError> {
         let view = self.frozen();
         super::record_sizes::by_name(&view, &days(&view)?, namespace)
     }
 
     /// The bytes of the large payloads of unfinished work and dead letters, by namespace and name.
-    #[doc(hidden)]
     pub fn payload_sizes(&self) -> Result<Vec<(EntityName, Arc<str>, u64)>, StoreError> {
         let sizes = apply::entries::<PayloadsByName>(&self.frozen())?;
         Ok(sizes.into_iter().map(|((namespace, name), bytes)| (namespace, name, bytes)).collect())
     }
 
     /// Makes the next [`Store::compact_deleted`](crate::Store::compact_deleted) free the payloads of work that has ended.
-    #[doc(hidden)]
     pub fn release_payloads(&self) {
         self.inner.deleted_ranges.add_payloads(self.frozen().prefix);
     }
@@ -235,7 +231,6 @@ impl ShardReader {
     }
 
     /// Those of `ids` that [`Self::visit_waiting`] would visit, with their owners and attempts.
-    #[doc(hidden)]
     pub fn waiting(&self, ids: &[ActivationId]) -> Result<Vec<(ActivationId, Option<SessionId>, u32)>, StoreError> {
         let (view, mut waiting) = (self.frozen(), Vec::new());
         for id in ids {
@@ -249,7 +244,6 @@ impl ShardReader {
     }
 
     /// The owner and attempt of `id`, if it waits for that owner and this can be read without blocking.
-    #[doc(hidden)]
     pub fn cached_assignment(&self, id: &ActivationId) -> Option<(SessionId, u32)> {
         let unfinished =
             self.inner.get_cached::<UnfinishedSpace>(GroupId::Shard(self.shard), &self.group, id).ok()??;
@@ -259,7 +253,6 @@ impl ShardReader {
 
     /// Ordered work that waits for nothing but `id`, and the attempt that the end of `id` gives it. `None` also if reading it
     /// would block.
-    #[doc(hidden)]
     pub fn cached_successor(&self, id: ActivationId) -> Option<(ActivationId, u32)> {
         let entry = |id| self.inner.get_cached::<OrderEntries>(GroupId::Shard(self.shard), &self.group, &id).ok()?;
         let next = entry(id)?.links.iter().find_map(|links| links.next)?;
@@ -275,13 +268,11 @@ impl ShardReader {
     }
 
     /// Whether `session` owns or runs any unfinished activation.
-    #[doc(hidden)]
     pub fn has_work_of(&self, session: SessionId) -> Result<bool, StoreError> {
         super::active::is_holder(&self.frozen(), session)
     }
 
     /// The IDs and attempts of at most `limit` activations that `session` owns and that have not started.
-    #[doc(hidden)]
     pub fn unstarted_work_of(&self, session: SessionId, limit: usize) -> Result<Vec<(ActivationId, u32)>, StoreError> {
         super::active::unstarted_of(&self.frozen(), session, limit)
     }
@@ -342,25 +333,21 @@ impl ShardReader {
     }
 
     /// The unfinished tasks that `query` selects.
-    #[doc(hidden)]
     pub fn tasks(&self, query: &ActiveQuery) -> Result<Vec<(Activation, ActiveState)>, StoreError> {
         super::active::list_tasks(&self.frozen(), query)
     }
 
     /// The busy ordering keys that `query` selects.
-    #[doc(hidden)]
     pub fn ordering_keys(&self, query: &KeyQuery) -> Result<KeyPage, StoreError> {
         super::ordering::page(&self.frozen(), query)
     }
 
     /// The busy ordering keys of all namespaces, of which the oldest `limit` are described.
-    #[doc(hidden)]
     pub fn all_ordering_keys(&self, limit: u32) -> Result<KeyPage, StoreError> {
         super::ordering::page_of_shard(&self.frozen(), limit)
     }
 
     /// What each of `ids` waits for, if it is blocked work of `namespace`.
-    #[doc(hidden)]
     pub fn predecessors(
         &self,
         namespace: &EntityName,
@@ -371,7 +358,6 @@ impl ShardReader {
     }
 
     /// Why consecutive fires with these terms would be refused now, or `None` if their ordering keys have room.
-    #[doc(hidden)]
     pub fn ordering_refusal(
         &self,
         namespace: &EntityName,
@@ -397,17 +383,14 @@ impl ShardReader {
     }
 
     /// The number of the unfinished attempt `id`, if it has a retry policy.
-    #[doc(hidden)]
     pub fn attempt_number(&self, id: &ActivationId) -> Result<Option<u32>, StoreError> {
         Ok(apply::get::<Retries>(&self.frozen(), id)?.map(|retry| retry.number))
     }
 
-    #[doc(hidden)]
     pub fn due_calls(&self, now_ms: u64) -> Result<DueCalls, StoreError> {
         super::delayed::due(&self.frozen(), now_ms)
     }
 
-    #[doc(hidden)]
     pub fn delayed_calls(&self, query: &DelayedQuery) -> Result<DelayedPage, StoreError> {
         super::delayed::page(&self.frozen(), query)
     }
@@ -418,7 +401,6 @@ impl ShardReader {
     }
 
     /// The namespaces that have delayed calls, with their size.
-    #[doc(hidden)]
     pub fn delayed_sizes(&self) -> Result<Vec<(EntityName, DelayedSize)>, StoreError> {
         let queues = apply::entries::<DelayedQueues>(&self.frozen())?;
         Ok(queues.into_iter().map(|(namespace, queue)| (namespace, queue.size)).collect())
@@ -440,76 +422,63 @@ impl ShardReader {
     }
 
     /// Reads the counts of the calls of `namespace`.
-    #[doc(hidden)]
     pub fn calls(&self, namespace: &EntityName, query: CallQuery) -> Result<CallAnswer, StoreError> {
         super::call_stats::answer(&self.frozen(), namespace, query)
     }
 
     /// What a purge of `namespace` removes after its records.
-    #[doc(hidden)]
     pub fn remainder(&self, namespace: &EntityName) -> Result<Remainder, StoreError> {
         purge::remainder(&self.frozen(), namespace)
     }
 
     /// The recent calls of the subject of `key`.
-    #[doc(hidden)]
     pub fn call_window(&self, key: &IncidentKey) -> Result<CallWindow, StoreError> {
         Ok(apply::get::<CallWindows>(&self.frozen(), key)?.unwrap_or_default())
     }
 
     /// The incidents of `namespace`, or of all namespaces, including those that have ended recently.
-    #[doc(hidden)]
     pub fn incidents(&self, namespace: Option<&EntityName>) -> Result<Vec<(IncidentKey, Incident)>, StoreError> {
         incidents::list(&self.frozen(), namespace)
     }
 
-    #[doc(hidden)]
     pub fn maps(&self, namespace: &EntityName, query: MapQuery) -> Result<MapAnswer, StoreError> {
         super::maps::read(&self.frozen(), namespace, query)
     }
 
     /// Up to `limit` maps that have expired before `now_ms`.
-    #[doc(hidden)]
     pub fn expired_maps(&self, now_ms: u64, limit: u32) -> Result<Vec<(EntityName, ActivationId)>, StoreError> {
         super::maps::expired(&self.frozen(), now_ms, limit)
     }
 
     /// The usage of each namespace that has a map.
-    #[doc(hidden)]
     pub fn map_usages(&self) -> Result<Vec<(EntityName, MapUsage)>, StoreError> {
         super::maps::usages(&self.frozen())
     }
 
-    #[doc(hidden)]
     pub fn unfinished_maps(&self) -> Result<Vec<Map>, StoreError> {
         super::maps::unfinished(&self.frozen())
     }
 
     /// The limits that the shard applies to `map`. `None` for a run from level 5.
-    #[doc(hidden)]
     pub fn map_limits(&self, map: &Map) -> Result<Option<ShareLimits>, StoreError> {
         super::maps::share_limits(&self.frozen(), map)
     }
 
     /// What the running maps of `namespace` have recently used of its rate.
-    #[doc(hidden)]
     pub fn items_per_minute(&self, namespace: &EntityName, now_ms: u64) -> Result<u32, StoreError> {
         super::maps::items_per_minute(&self.frozen(), namespace, now_ms)
     }
 
     /// The first notices that follow the number `after`.
-    #[doc(hidden)]
     pub fn notices(&self, namespace: &EntityName, after: u64) -> Result<NoticePage, StoreError> {
         incidents::notices(&self.frozen(), namespace, after)
     }
 
-    #[doc(hidden)]
     pub fn kv(&self, namespace: &EntityName, read: kv::Read, now_ms: u64) -> Result<kv::Answer, StoreError> {
         super::kv::read(&self.frozen(), namespace, read, now_ms)
     }
 
     /// Like [`Self::kv`], but does not block. `None` unless the answer is a short value in memory, or its absence.
-    #[doc(hidden)]
     pub fn cached_kv(&self, namespace: &EntityName, read: &kv::Read, now_ms: u64) -> Option<kv::Answer> {
         let kv::Read::Get { key, max_bytes } = read else { return None };
         let at = (namespace.clone(), key.clone());
@@ -524,19 +493,16 @@ impl ShardReader {
     }
 
     /// Completes once the change log of `feed` may have grown since this call.
-    #[doc(hidden)]
     pub fn kv_changed(&self, feed: FeedId) -> impl Future<Output = ()> + Send + '_ {
         self.inner.change_signals.of(feed).notified()
     }
 
     /// The sizes of all key-value stores.
-    #[doc(hidden)]
     pub fn kv_sizes(&self) -> Result<Vec<(EntityName, kv::Size)>, StoreError> {
         super::kv::sizes(&self.frozen())
     }
 
     /// The first keys that expired from `from_ms` to `now_ms`, with their expiry.
-    #[doc(hidden)]
     pub fn kv_expired(
         &self,
         namespace: &EntityName,

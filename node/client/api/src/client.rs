@@ -137,7 +137,6 @@ impl Client {
     }
 
     /// Chooses how much of a build's output is printed.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_build_output(self, build_output: BuildOutput) -> Self {
         Self { build_output, ..self }
@@ -158,7 +157,6 @@ impl Client {
     }
 
     /// For a URL that is stored, and must not depend on which host answers.
-    #[doc(hidden)]
     pub fn first_host(&self) -> &str {
         self.hosts.all()[0].base()
     }
@@ -278,7 +276,6 @@ impl Client {
     }
 
     /// Also returns the key's role, which only Whisp 0.3 and later report.
-    #[doc(hidden)]
     pub fn namespace_and_role(&self) -> Result<(String, Option<String>), Error> {
         let raw = self.get_raw(&Route::new(["namespaces"]))?;
         let role = raw.headers.get("x-whisp-role").and_then(|role| role.to_str().ok()).map(str::to_owned);
@@ -288,7 +285,6 @@ impl Client {
     }
 
     /// Whether the host has ordering keys. OpenWhisk and earlier releases store a rule's `ordered` and ignore it.
-    #[doc(hidden)]
     pub fn supports_ordering(&self) -> Result<bool, Error> {
         match self.get(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "ordering-keys"]).query("count", true)) {
             Ok(_) => Ok(true),
@@ -299,7 +295,6 @@ impl Client {
     }
 
     /// A warning if the host would store the annotation `fork` and ignore it.
-    #[doc(hidden)]
     pub fn warning_about_forks(&self) -> Result<Option<&'static str>, Error> {
         let has_forks = match self.get_as::<Value>(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "builds"])) {
             Ok(support) => support["forks"] == true,

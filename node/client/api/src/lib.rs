@@ -38,7 +38,6 @@
 //! The client works with any OpenWhisk host, so entities stay JSON instead of becoming the node's types.
 
 /// Declares regular expressions that are compiled once. The caller imports `LazyLock` and `Regex`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! patterns {
     ($($name:ident = $text:expr;)*) => {
@@ -47,54 +46,38 @@ macro_rules! patterns {
 }
 
 pub mod alarms;
-#[doc(hidden)]
 pub mod build;
 mod client;
 pub mod commands;
 pub mod confirm;
 mod connection;
-#[doc(hidden)]
 pub mod contexts;
 pub mod dependents;
-#[doc(hidden)]
 pub mod destination;
 mod error;
-#[doc(hidden)]
 pub mod host_messages;
-#[doc(hidden)]
 pub mod image;
-#[doc(hidden)]
 pub mod launcher_output;
 #[cfg(test)]
 mod layering;
 mod name;
 pub mod output;
-#[doc(hidden)]
 pub mod platform;
-#[doc(hidden)]
 pub mod problem;
 pub mod progress;
 mod properties;
 pub mod protection;
 mod route;
-#[doc(hidden)]
 pub mod scalars;
-#[doc(hidden)]
 pub mod secrets;
-#[doc(hidden)]
 pub mod signals;
 pub mod source;
-#[doc(hidden)]
 pub mod swagger;
 pub mod text;
-#[doc(hidden)]
 pub mod tls_failure;
-#[doc(hidden)]
 pub mod units;
-#[doc(hidden)]
 pub mod yaml;
 
-#[doc(hidden)]
 pub use self::client::{hosts::HostList, large_code::LargeCode};
 pub use self::{
     client::{Client, Invocation, Lifecycle, Method, Outcome, Reply},

@@ -14,7 +14,6 @@ use std::{
 
 use serde::Serialize;
 
-#[doc(hidden)]
 pub use self::colour::{log_text, wants_colour};
 pub(crate) use self::json::escape_controls;
 pub use self::json::{Layout, pretty, pretty_with};
@@ -75,7 +74,6 @@ pub fn error(message: impl Display) {
 }
 
 /// `message`, cleaned, with the selected context in the commands that it suggests.
-#[doc(hidden)]
 pub fn advice(message: impl Display) -> String {
     clean(&hints::with_context(&message.to_string())).into_owned()
 }
@@ -90,13 +88,11 @@ fn styled(style: &str, text: &str, is_terminal: bool) -> String {
 }
 
 /// [`log_text`] for stdout.
-#[doc(hidden)]
 pub fn stdout_log_text(text: &str) -> String {
     log_text(text, wants_colour(io::stdout().is_terminal()))
 }
 
 /// [`log_text`] for stderr.
-#[doc(hidden)]
 pub fn stderr_log_text(text: &str) -> String {
     log_text(text, wants_colour(io::stderr().is_terminal()))
 }
@@ -132,7 +128,6 @@ impl Error {
 }
 
 /// How much of a build's output a client prints.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BuildOutput {
     /// One line, and what the steps have printed if the build fails.

@@ -25,7 +25,6 @@ impl Flags {
     }
 
     /// The names after `--secret`.
-    #[doc(hidden)]
     pub fn added(&self) -> &[String] {
         &self.secret
     }

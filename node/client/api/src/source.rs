@@ -1,22 +1,16 @@
 //! Turns a file, an archive or a folder into the code of an action.
 
-#[doc(hidden)]
 pub mod advice;
 mod archive;
 pub mod filter;
 mod git_index;
-#[doc(hidden)]
 pub mod native;
 pub mod packed;
-#[doc(hidden)]
 pub mod private;
-#[doc(hidden)]
 pub mod project;
 mod references;
 mod script;
-#[doc(hidden)]
 pub mod tokens;
-#[doc(hidden)]
 pub mod variable_files;
 
 use std::{
@@ -137,14 +131,12 @@ pub(crate) fn is_project(path: &Path) -> bool {
 }
 
 /// The name that stack traces should show for the code at `path`. Archives keep the names of their files.
-#[doc(hidden)]
 pub fn trace_name(path: &Path) -> Option<&str> {
     let is_script = matches!(kind_of(path), Some("nodejs:default" | "python:default")) && !path.is_dir();
     path.file_name()?.to_str().filter(|_| is_script)
 }
 
 /// The kind that [`load`] would find for a file or a folder.
-#[doc(hidden)]
 pub fn expected_kind(path: &Path) -> Option<&'static str> {
     if !path.is_dir() {
         return kind_of(path);

@@ -8,8 +8,6 @@
 //! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed. The commands for
 //! namespaces use those of `wsk`.
 
-#![doc(hidden)]
-
 mod admin_token;
 mod audit;
 pub mod client;
@@ -240,12 +238,10 @@ impl CliError {
     }
 
     /// The text that [`Self::report`] prints.
-    #[doc(hidden)]
     pub fn line(&self) -> String {
         format!("whisp: {self}")
     }
 
-    #[doc(hidden)]
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) | Self::Failed(_) => 1,

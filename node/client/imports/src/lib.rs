@@ -13,8 +13,7 @@
 //! | `doubts` | whether code looks as if it could not load |
 //! | `paths` | where a project ends |
 //!
-//! It reads files, runs nothing and uses no network. All of this crate is internal to Whisp.
-#![doc(hidden)]
+//! It reads files, runs nothing and uses no network.
 
 mod doubts;
 mod findings;

@@ -41,7 +41,6 @@ mod stage_context;
 mod swagger;
 mod yaml;
 
-#[doc(hidden)]
 pub use self::{
     app::AppCommand,
     dev::{LocalNode, ReadState, SavedKey, signals::on_stop},
@@ -99,7 +98,6 @@ impl Command {
     }
 
     /// Like [`Self::run`]. Without `local_node`, `whisp dev` works only with `--remote`.
-    #[doc(hidden)]
     pub fn run_with(self, local_node: Option<LocalNode>) -> Result<(), Error> {
         match self {
             Self::Init(arguments) => init::run(arguments),

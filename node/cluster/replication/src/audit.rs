@@ -161,14 +161,12 @@ impl TrailWriter {
 
 impl Groups {
     /// Commits an entry for a `change` that is no write to `meta`. Call it first, so that no change lacks its entry.
-    #[doc(hidden)]
     #[task::boxed]
     pub async fn audit(&self, change: String) -> Result<(), ProposeError> {
         self.auditor().commit_entry(self, change).await
     }
 
     /// The newest `limit` entries with an id below `before`, newest first.
-    #[doc(hidden)]
     #[task::boxed]
     pub async fn audit_trail(
         &self,

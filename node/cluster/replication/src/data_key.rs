@@ -85,7 +85,6 @@ impl DataKey {
     ///
     /// # Errors
     /// [`DataKeyError`] names the file and what is wrong with it.
-    #[doc(hidden)]
     pub fn read(data_dir: &Path) -> Result<Self, DataKeyError> {
         let (path, mut text) = (data_dir.join(FILE), String::new());
         // A valid key file is shorter than this limit.

@@ -101,7 +101,6 @@ impl Groups {
     }
 
     /// A queue of what `key_of` makes of each written or deleted key of `meta`. A snapshot requests a full pass.
-    #[doc(hidden)]
     pub fn changed_keys<K: Ord + Clone + Send + Sync + 'static>(
         &self,
         key_of: fn(&MetaKey) -> Option<K>,
@@ -120,7 +119,6 @@ impl Groups {
         queue
     }
 
-    #[doc(hidden)]
     pub fn changed_entities(&self) -> WorkQueue<FullyQualifiedName> {
         self.changed_keys(|key| match key {
             MetaKey::Entity(name) => Some(name.clone()),

@@ -89,7 +89,6 @@ impl ClusterHealth {
     }
 
     /// Whether the link between two nodes loses packets, although their other links work.
-    #[doc(hidden)]
     pub fn is_lossy_link(&self, one: NodeId, other: NodeId) -> bool {
         self.lossy_links.contains(&ends(one, other))
     }

@@ -29,7 +29,6 @@
 //! | [`metrics`] | the cluster's metrics |
 //! | `startup` | opening the groups and attaching features to them |
 
-#[doc(hidden)]
 pub mod audit;
 mod blob_error;
 pub mod blobs;
@@ -38,7 +37,6 @@ pub mod data_key;
 pub mod documents;
 mod entered;
 pub mod entities;
-#[doc(hidden)]
 pub mod health;
 mod health_monitor;
 #[cfg(test)]
@@ -46,16 +44,13 @@ mod layering;
 mod leases;
 pub mod membership;
 pub mod metrics;
-#[doc(hidden)]
 pub mod peer_clocks;
 pub mod raft;
 pub mod read_lease;
-#[doc(hidden)]
 pub mod roster;
 pub mod sessions;
 mod shared_index;
 mod startup;
 pub mod timing;
-#[doc(hidden)]
 pub mod token;
 pub mod upgrade;

@@ -59,7 +59,6 @@ impl Groups {
     }
 
     /// Lets gossip inform health, session expiry and leadership. Call it once, on the Raft runtime.
-    #[doc(hidden)]
     pub fn use_gossip(&self, members: &Members) {
         if self.set_gossip(members) {
             let state = (self.clone(), members.clone());

@@ -8,7 +8,6 @@
 //! | `keyring` | the keys derived from the cluster token |
 
 pub mod gossip;
-#[doc(hidden)]
 pub mod keyring;
 pub mod liveness;
 pub mod peers;

@@ -38,7 +38,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::{background::loops, clock, task::boxed};
 
 pub use self::kinds::PeerKinds;
-#[doc(hidden)]
 pub use self::{conditions::Conditions, relay::GossipValues};
 use self::{
     kinds::KindList,
@@ -163,7 +162,6 @@ impl Members {
     }
 
     /// Like [`Self::start`], with tokens that can change.
-    #[doc(hidden)]
     #[boxed]
     pub async fn start_with(me: Myself, seeds: Vec<String>, keyring: Keyring, on: &Handle) -> io::Result<Self> {
         let found = addresses::resolve(&me.cluster_addr).await?;
@@ -197,7 +195,6 @@ impl Members {
     }
 
     /// Sets this node's memory for containers, which is published with its kinds. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_container_memory(&self, memory_mb: u64) {
         self.0.memory_mb.get_or_init(|| memory_mb);
     }
@@ -209,7 +206,6 @@ impl Members {
     }
 
     /// Publishes this node's conditions. It leaves those of its links, clock, Raft groups and shutdown as they are.
-    #[doc(hidden)]
     pub fn publish_conditions(&self, conditions: Conditions) {
         self.0.change_conditions(|shown| Conditions {
             loses_packets: shown.loses_packets,
@@ -223,73 +219,61 @@ impl Members {
         });
     }
 
-    #[doc(hidden)]
     pub fn set_wrong_clock(&self, has_wrong_clock: bool) {
         self.0.change_conditions(|shown| Conditions { has_wrong_clock, ..shown });
     }
 
-    #[doc(hidden)]
     pub fn publish_health(&self, is_unhealthy: bool, leads: bool) {
         self.0.change_conditions(|shown| Conditions { is_unhealthy, leads, ..shown });
     }
 
-    #[doc(hidden)]
     pub fn publish_slowness(&self, has_slow_disk: bool, has_slow_links: bool) {
         self.0.change_conditions(|shown| Conditions { has_slow_disk, has_slow_links, ..shown });
     }
 
-    #[doc(hidden)]
     pub fn publish_stop(&self) {
         self.0.change_conditions(|shown| Conditions { is_stopping: true, ..shown });
     }
 
     /// Says whether this node's connections carry enough data to fill a narrow link, which then drops datagrams.
-    #[doc(hidden)]
     pub fn set_bulk_traffic(&self, has_bulk_traffic: bool) {
         self.0.has_bulk_traffic.store(has_bulk_traffic, Ordering::Relaxed);
     }
 
     /// The nodes that lose packets, which may include this one.
-    #[doc(hidden)]
     pub fn watch_lossy_nodes(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.lossy_nodes.subscribe()
     }
 
     /// This node's conditions as last published.
-    #[doc(hidden)]
     pub fn own_conditions(&self) -> Conditions {
         *self.0.conditions.borrow()
     }
 
     /// The conditions of a live peer.
-    #[doc(hidden)]
     pub fn conditions(&self, node: NodeId) -> Conditions {
         self.0.peer_conditions.lock().get(&node).copied().unwrap_or_default()
     }
 
     /// Whether `node` probably had an idle container for the action `key` a few seconds ago. Complements its load, which
     /// is fresher but lists only some actions.
-    #[doc(hidden)]
     pub fn was_warm(&self, node: NodeId, key: u32) -> bool {
         self.0.peer_warm.lock().get(&node).is_some_and(|warm| warm.may_contain(key))
     }
 
     /// Whether this node's links lose packets while those of most nodes do not, so that it should neither lead nor be
     /// given work. Cheap.
-    #[doc(hidden)]
     pub fn is_lossy_outlier(&self) -> bool {
         *self.0.is_lossy_outlier.borrow()
     }
 
     /// Waits until [`Self::is_lossy_outlier`].
-    #[doc(hidden)]
     pub async fn becomes_lossy_outlier(&self) {
         // The sender lives as long as `self`.
         let _ = self.0.is_lossy_outlier.subscribe().wait_for(|is_outlier| *is_outlier).await;
     }
 
     /// Whether this node advertises that it takes no work because of its containers, clock, links or progress.
-    #[doc(hidden)]
     pub fn is_impaired(&self) -> bool {
         let conditions = self.own_conditions();
         conditions.cannot_create_containers
@@ -299,7 +283,6 @@ impl Members {
     }
 
     /// The nodes that were marked dead in the last minute, each with the least time for which it has been silent.
-    #[doc(hidden)]
     pub fn recently_lost(&self) -> Vec<(NodeId, Duration)> {
         let silence = |(node, since): (NodeId, Instant)| (node, now() - since + gossip::DEAD_AFTER);
         self.0.table.lock().lost().map(silence).collect()
@@ -341,7 +324,6 @@ impl Members {
     }
 
     /// Undoes [`Self::meet`], so that nodes that have left do not slow the search for those that are missing.
-    #[doc(hidden)]
     pub fn forget_address(&self, address: &str) {
         self.0.addresses.send_modify(|addresses| addresses.forget(address));
     }

@@ -7,7 +7,6 @@ pub const MAX_AUDIT_PAGE: usize = 1000;
 pub const DEFAULT_AUDIT_PAGE: usize = 50;
 
 /// An entry of the audit trail, as both APIs list it.
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditEntry {

@@ -34,9 +34,7 @@ mod verify;
 
 pub use protocol::peer::timers::TimersMs;
 
-#[doc(hidden)]
 pub use self::records::{DeleteRecords, DeletedRecords};
-#[doc(hidden)]
 pub use self::{
     admin_tokens::{ADMIN_TOKEN_PREFIX, AdminTokenInfo, CreatedToken, NewToken, WhichToken},
     audit::{AuditEntry, DEFAULT_AUDIT_PAGE, MAX_AUDIT_PAGE},

@@ -78,19 +78,16 @@ pub struct LimitsUpdate {
 }
 
 impl LimitsUpdate {
-    #[doc(hidden)]
     pub fn names_a_rate(&self) -> bool {
         self.rates() != EnforcedRates::default()
     }
 
     /// The rates that this update names.
-    #[doc(hidden)]
     pub fn rates(&self) -> EnforcedRates {
         EnforcedRates::set_in(&self.over(NamespaceLimits::default()))
     }
 
     /// `old`, with the limits that this update names replaced.
-    #[doc(hidden)]
     pub fn over(&self, old: NamespaceLimits) -> NamespaceLimits {
         let new = self.clone();
         NamespaceLimits {

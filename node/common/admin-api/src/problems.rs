@@ -4,10 +4,8 @@ use serde::{Deserialize, Serialize};
 
 pub const DISK_FULL: &str = "disk_full";
 /// A node has recently dropped lines of its log, because its standard error did not accept them.
-#[doc(hidden)]
 pub const LOG_DROPPED: &str = "log_dropped";
 /// A voter's fsyncs take too long for it to vote within the election timers, so it counts for no tolerance.
-#[doc(hidden)]
 pub const DISK_SLOW: &str = "disk_slow";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

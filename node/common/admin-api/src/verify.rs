@@ -19,7 +19,6 @@ pub struct CompareReplicas {
 }
 
 impl CompareReplicas {
-    #[doc(hidden)]
     pub fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms).min(LONGEST_COMPARISON)
     }

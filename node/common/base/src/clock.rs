@@ -13,7 +13,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Two clocks agree if they are at most this far apart.
-#[doc(hidden)]
 pub const MAX_OFFSET_MS: u64 = 5000;
 
 /// An anchor says when the machine booted, in milliseconds since the epoch, unless it has this value.
@@ -36,14 +35,12 @@ pub fn unix_ms() -> u64 {
 }
 
 /// The time from which a new expiry time counts. It is [`unix_ms`] unless the clocks are disputed.
-#[doc(hidden)]
 pub fn latest_ms() -> u64 {
     let (now_ms, spread_ms) = unix_ms_with_spread();
     now_ms + spread_ms
 }
 
 /// [`unix_ms`], and how far the latest clock is ahead of it.
-#[doc(hidden)]
 pub fn unix_ms_with_spread() -> (u64, u64) {
     // A dispute may begin or end between these reads.
     let before = anchored_ms(&LATEST_ANCHOR_MS);
@@ -53,51 +50,43 @@ pub fn unix_ms_with_spread() -> (u64, u64) {
 }
 
 /// The system's clock even if it is wrong, for comparisons with the times of files and for containers' deadlines.
-#[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "all wall-clock reads go through this module")]
 pub fn system_now() -> SystemTime {
     SystemTime::now()
 }
 
 /// [`system_now`] in milliseconds since the epoch.
-#[doc(hidden)]
 pub fn system_ms() -> u64 {
     since_epoch_ms(system_now())
 }
 
 /// Whether [`now`] overrides the system's clock.
-#[doc(hidden)]
 pub fn is_corrected() -> bool {
     correction(system_now()).is_some()
 }
 
 /// Whether the cluster's clocks differ, and no majority agrees.
-#[doc(hidden)]
 pub fn is_disputed() -> bool {
     LATEST_ANCHOR_MS.load(Ordering::Acquire) != UNSET
 }
 
 /// Whether this is a starting member that has yet to compare its clock with its peers'.
-#[doc(hidden)]
 pub fn awaits_comparison() -> bool {
     AWAITS_COMPARISON.load(Ordering::Acquire)
 }
 
 /// The time to compare the times of files with, or `None` while their ages mean nothing.
-#[doc(hidden)]
 pub fn trusted_system_now() -> Option<SystemTime> {
     let system = system_now();
     (!awaits_comparison() && !is_disputed() && correction(system).is_none()).then_some(system)
 }
 
-#[doc(hidden)]
 pub fn set_awaits_comparison(awaits: bool) {
     AWAITS_COMPARISON.store(awaits, Ordering::Release);
 }
 
 /// Sets when the machine booted, in milliseconds since the epoch. With `None`, the system's clock applies unchecked.
 /// `latest_ms` is the same moment by the latest of disputed clocks.
-#[doc(hidden)]
 pub fn set_anchor(booted_ms: Option<i64>, latest_ms: Option<i64>) {
     // In this order, no reader sees the earliest clock without the latest.
     LATEST_ANCHOR_MS.fetch_max(latest_ms.unwrap_or(UNSET), Ordering::AcqRel);

@@ -21,7 +21,6 @@ pub struct Head {
 
 impl Head {
     /// Whether another head follows this one.
-    #[doc(hidden)]
     pub fn is_interim(&self) -> bool {
         self.status < 200 && self.status != 101
     }
@@ -48,7 +47,6 @@ pub fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
 ///
 /// # Errors
 /// Also those of `visit`.
-#[doc(hidden)]
 pub fn parse_head_with<'a>(
     bytes: &'a [u8],
     mut visit: impl FnMut(&'a str, &'a [u8]) -> io::Result<()>,
@@ -101,14 +99,12 @@ pub fn parse_head_with<'a>(
 }
 
 /// Whether the comma-separated `list` has `token`, in any case.
-#[doc(hidden)]
 #[inline]
 pub fn has_token(list: &[u8], token: &str) -> bool {
     list.split(|byte| *byte == b',').any(|item| item.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
 }
 
 /// The head of a request that the node sends to an action proxy.
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestHead {
     pub path: String,
@@ -123,7 +119,6 @@ pub struct RequestHead {
 /// # Errors
 /// If the head is not HTTP, has more than `MAX_HEADERS` headers or no valid `Content-Length`, or is still incomplete
 /// after `max_size` bytes.
-#[doc(hidden)]
 pub fn parse_request_head<const MAX_HEADERS: usize>(
     bytes: &[u8],
     max_size: Option<usize>,

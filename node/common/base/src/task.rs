@@ -39,7 +39,6 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 }
 
 /// Makes the threads of all blocking pools call `hook` after the work of [`blocking`]. A process keeps its first hook.
-#[doc(hidden)]
 pub fn after_blocking(hook: fn()) {
     AFTER_BLOCKING.get_or_init(|| hook);
 }

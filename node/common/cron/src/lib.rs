@@ -7,14 +7,12 @@ mod aws;
 mod field;
 mod pattern;
 
-#[doc(hidden)]
 pub use self::{
     app_schedule::{AppSchedule, DeclaredSchedules, MAX_SCHEDULES_PER_APP, ScheduleSettings, check_cron},
     pattern::{CronDialect, Pattern, expand, has_seconds, known_time_zone, month_warning, time_zone},
 };
 
 /// The start of a user's `text`, for a message.
-#[doc(hidden)]
 pub fn shorten(text: &str) -> String {
     const MAX_CHARACTERS: usize = 200;
     match text.char_indices().nth(MAX_CHARACTERS) {

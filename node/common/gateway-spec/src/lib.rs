@@ -12,12 +12,8 @@
 
 pub mod policy;
 mod preview;
-#[doc(hidden)]
 pub mod request;
-#[doc(hidden)]
 pub mod router;
-#[doc(hidden)]
 pub mod swagger;
 
-#[doc(hidden)]
 pub use self::preview::preview;

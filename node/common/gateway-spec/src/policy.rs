@@ -18,7 +18,7 @@ pub const MAX_WINDOW: Duration = Duration::from_secs(31 * 86_400);
 /// Why the policies of a document were refused. The text is meant for the document's author.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct PolicyError(#[doc(hidden)] pub String);
+pub struct PolicyError(pub String);
 
 /// The policies of one API.
 #[derive(Debug, Default)]
@@ -28,7 +28,6 @@ pub struct ApiPolicy {
     /// By path and lower-case method.
     overrides: HashMap<(String, String), Arc<OperationPolicy>>,
     secrets: Vec<Field>,
-    #[doc(hidden)]
     pub tokens: Vec<Arc<TokenPolicy>>,
     uses_keys: bool,
 }
@@ -37,10 +36,8 @@ pub struct ApiPolicy {
 #[derive(Debug, Default)]
 pub struct OperationPolicy {
     /// A request must satisfy one of them. Empty if anyone may call.
-    #[doc(hidden)]
     pub requirements: Arc<[Requirement]>,
     /// Limits per key come first, so that a key above its limit takes nothing from the API's.
-    #[doc(hidden)]
     pub limits: Vec<Limit>,
 }
 

@@ -13,7 +13,6 @@ use crate::{
 ///
 /// # Errors
 /// The text with which a node would refuse the creation.
-#[doc(hidden)]
 pub fn preview(
     apidoc: Value,
     response_type: Option<&str>,

@@ -11,7 +11,7 @@ use crate::swagger::{
 pub(crate) const MAX_OBJECTS: usize = 50_000;
 
 /// A request to create or change an API.
-pub struct Creation(#[doc(hidden)] pub Form);
+pub struct Creation(pub Form);
 
 pub enum Form {
     /// Replaces the API with the document's base path. The document is [`normalize`]d.

@@ -19,7 +19,6 @@ pub mod import;
 mod openapi;
 mod own_url;
 pub mod paths;
-#[doc(hidden)]
 pub mod protection;
 mod spellings;
 pub(crate) mod target;
@@ -72,10 +71,8 @@ pub struct Definition {
     /// The path segments of all operations; `/` counts as one.
     pub segments: u32,
     /// Whether it has what releases below feature level 3 would ignore or refuse.
-    #[doc(hidden)]
     pub needs_level_3: bool,
     /// Indexes into `operations`.
-    #[doc(hidden)]
     pub router: Router<Vec<usize>>,
     /// `None` if all operations have the same policy.
     spellings: Option<Spellings>,
@@ -97,7 +94,6 @@ pub struct Operation {
 
 impl Definition {
     /// Compiles the document of an API of `namespace`.
-    #[doc(hidden)]
     pub fn compile(swagger: &Value, namespace: &EntityName) -> Result<Self, String> {
         if swagger.get("openapi").is_some() || swagger.get("swagger").is_some_and(|version| !is_version_2(version)) {
             return Err("Only Swagger 2.0 documents and those with 'openapi' 3.0 or 3.1 are supported.".to_owned());
@@ -162,7 +158,6 @@ impl Definition {
     }
 
     /// Whether an app could take `path`, which is below the base path and has `matched`, for another operation's.
-    #[doc(hidden)]
     pub fn is_ambiguous(&self, path: &str, matched: &Operation) -> bool {
         let is_matched = |index: usize| self.operations[index].name == matched.name;
         self.spellings.as_ref().is_some_and(|spellings| {

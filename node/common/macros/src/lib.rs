@@ -10,7 +10,6 @@ use proc_macro::TokenStream;
 use quote::ToTokens;
 use syn::{Error, Item, parse::Nothing, parse_macro_input};
 
-#[doc(hidden)]
 #[proc_macro_attribute]
 pub fn boxed(arguments: TokenStream, item: TokenStream) -> TokenStream {
     parse_macro_input!(arguments as Nothing);

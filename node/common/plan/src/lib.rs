@@ -2,8 +2,7 @@
 //! client and the node get the same [`BuildPlan`] from the same [`FileTree`] and [`PlanSettings`].
 //!
 //! `app` and `action` have the entry points. `selection` chooses among the `providers`, one for each language, which
-//! implement the traits in `provider`. All of this crate is internal to Whisp.
-#![doc(hidden)]
+//! implement the traits in `provider`.
 
 /// A regular expression that is compiled once.
 macro_rules! pattern {
@@ -25,7 +24,6 @@ mod action;
 mod app;
 mod frameworks;
 mod function_layout;
-#[doc(hidden)]
 pub mod large_code;
 pub mod model;
 mod other_languages;

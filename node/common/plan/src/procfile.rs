@@ -23,7 +23,6 @@ pub(crate) fn other_processes(tree: &FileTree) -> Vec<DeclaredProcess> {
 }
 
 /// Whether the Procfile has a release command or a worker of this `name`.
-#[doc(hidden)]
 pub fn procfile_declares(tree: &FileTree, name: &str) -> bool {
     other_processes(tree).iter().any(|process| process.name == name)
 }

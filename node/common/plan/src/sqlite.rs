@@ -4,7 +4,6 @@ mod writes;
 
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
 pub use crate::sessions::STICKY_FOR_FILES;
 use crate::{BuildPlan, FileTree, paths::has_extension, providers, recipe};
 

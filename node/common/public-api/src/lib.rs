@@ -12,17 +12,11 @@
 //! The client-only build includes this crate, so it does no I/O. Its items are internal: the contract is the JSON and
 //! the paths that they describe. `docs/internals/contributing.md` shows how to add to it.
 
-#[doc(hidden)]
 pub mod bodies;
-#[doc(hidden)]
 pub mod languages;
-#[doc(hidden)]
 pub mod packages;
 mod role;
-#[doc(hidden)]
 pub mod routes;
-#[doc(hidden)]
 pub mod settings;
 
-#[doc(hidden)]
 pub use self::role::Role;

@@ -2,7 +2,7 @@
 //!
 //! Parsing never fails: a line that cannot be applied is skipped and gets a warning, and an essential one stops
 //! new deployments. The client and the node use the same parser, so a deployment names exactly the rules that the node
-//! skips. All of this crate is internal to Whisp.
+//! skips.
 //!
 //! | File | Job |
 //! | --- | --- |
@@ -16,7 +16,6 @@
 //! | `table.rs` | finds the rules for a URL |
 //! | `pattern.rs` | splats and placeholders |
 //! | `request_url.rs` | the canonical form in which URLs are compared |
-#![doc(hidden)]
 
 mod cookies;
 mod essential;

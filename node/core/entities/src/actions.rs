@@ -5,11 +5,8 @@
 
 mod apps;
 mod blobs;
-#[doc(hidden)]
 pub mod build;
-#[doc(hidden)]
 pub mod candidate;
-#[doc(hidden)]
 pub mod large_files;
 mod published;
 mod put;
@@ -124,7 +121,6 @@ impl Entities {
     }
 
     /// [`Self::put_action`], with a choice of how the new version enters service.
-    #[doc(hidden)]
     pub async fn put_version(
         &self,
         name: FullyQualifiedName,

@@ -73,20 +73,17 @@ impl ResolvedAction {
     }
 
     /// Whether [`Self::arguments`] would return every valid payload unchanged.
-    #[doc(hidden)]
     pub fn takes_payload_as_is(&self) -> bool {
         self.parameters.0.is_empty()
     }
 
     /// Like [`Self::arguments`], but `payload` may override final parameters.
-    #[doc(hidden)]
     pub fn arguments_unchecked(&self, payload: &str) -> Result<Arguments, ArgumentsError> {
         Ok(self.for_invocation(payload, &Members::parse(payload)?))
     }
 
     /// The arguments for one step of a sequence or composition. An array replaces all parameters. As in OpenWhisk,
     /// `input` may override final parameters. The flow checks what came from outside.
-    #[doc(hidden)]
     pub fn step_arguments(&self, input: &RawJson) -> Result<Arguments, ArgumentsError> {
         if input.as_str().trim_start().starts_with('[') {
             return Ok(Arguments { run: input.clone(), init_env: Vec::new() });
@@ -187,13 +184,11 @@ impl ResolvedAction {
 }
 
 /// The payload of a rule's action: the trigger's `parameters`, then `__ow_headers`, then the fire's `payload`.
-#[doc(hidden)]
 pub fn rule_payload(parameters: &RawJson, headers: &RawJson, payload: &RawJson) -> Result<RawJson, ObjectError> {
     overlay(&overlay(parameters, &RawJson::object([("__ow_headers", headers)]))?, payload)
 }
 
 /// The members of the objects `base` and `over`. Those of `over` win.
-#[doc(hidden)]
 pub fn overlay(base: &RawJson, over: &RawJson) -> Result<RawJson, ObjectError> {
     let (base_members, over_members) = (Members::parse(base.as_str())?, Members::parse(over.as_str())?);
     let overridden: HashSet<&str> = over_members.iter().map(|(key, _)| key).collect();

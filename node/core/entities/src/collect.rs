@@ -22,7 +22,6 @@ use whisp_cluster::{
     entities::named_code,
 };
 
-#[doc(hidden)]
 pub use self::{
     counts::CodeReferences,
     index::{KeptToolchains, ReferenceIndex},
@@ -33,12 +32,10 @@ const LOG_TARGET: &str = "node::entities::collect";
 
 const PERIOD: Duration = Duration::from_secs(3600);
 /// How often a low disk gets a full pass. It also finds the blobs of failed writes, which change no entity.
-#[doc(hidden)]
 pub const LOW_DISK_RESCAN: Duration = Duration::from_secs(60);
 
 /// Removes the blobs that this process has seen unreferenced for a while. The index starts their grace periods, but only
 /// a full pass over the stored versions removes one.
-#[doc(hidden)]
 pub struct BlobCollector {
     entities: Entities,
     index: ReferenceIndex,

@@ -42,7 +42,6 @@ impl ResolvedAction {
     }
 
     /// Set if this is a built-in action that takes credentials.
-    #[doc(hidden)]
     pub fn connection(&self) -> Option<ConnectionParameters> {
         let package = self.action.path.package.as_ref().filter(|_| self.action.exec.kind() == BUILTIN)?;
         ConnectionParameters::of(package.as_str())
@@ -62,7 +61,6 @@ impl ResolvedAction {
     /// [`Self::arguments`] for a deployer of `namespace` who invokes this action directly. It could read the bound
     /// credentials and pass them itself, so it may send them anywhere, as in OpenWhisk. That excludes secrets, and the
     /// credentials of another namespace.
-    #[doc(hidden)]
     pub fn deployer_arguments(
         &self,
         namespace: &EntityName,
@@ -91,7 +89,6 @@ impl ResolvedAction {
 
     /// Checks that the `payload` of a fire redirects no credential among the parameters of its `trigger`. Both are JSON
     /// objects, and this action gets them as one input.
-    #[doc(hidden)]
     pub fn check_fire(&self, trigger: &RawJson, payload: &RawJson) -> Result<(), CredentialRedirect> {
         let (Some(connection), Ok(trigger), Ok(payload)) =
             (self.connection(), Members::parse(trigger.as_str()), Members::parse(payload.as_str()))

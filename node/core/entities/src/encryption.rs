@@ -85,13 +85,11 @@ impl Keyring {
     }
 
     /// The ID of the key for new values, or `off`.
-    #[doc(hidden)]
     pub fn current_id(&self) -> &str {
         self.current.as_ref().or(self.missing.as_ref()).map_or("off", String::as_str)
     }
 
     /// These keys, in a cluster that encrypts with `id`. `is_same_key`: whether this node has the cluster's key of that ID.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_current(&self, id: &str, is_same_key: bool) -> Self {
         let (wanted, keys) = (scheme(id).map(|_| id.to_owned()), Arc::clone(&self.keys));
@@ -102,7 +100,6 @@ impl Keyring {
     }
 
     /// Each key's ID, with a value that identifies the key without revealing it.
-    #[doc(hidden)]
     pub fn fingerprints(&self) -> impl Iterator<Item = (&str, String)> {
         self.keys.iter().map(|(id, cipher)| {
             let sealed = cipher.seal(&[0; Cipher::LONGEST_NONCE][..cipher.nonce_len()], "whisp key fingerprint");

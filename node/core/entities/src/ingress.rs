@@ -25,7 +25,6 @@ impl Entities {
     ///
     /// # Errors
     /// 404 if there is no such app.
-    #[doc(hidden)]
     #[boxed]
     pub async fn ingress(&self, name: FullyQualifiedName) -> Result<Ingress, EntityError> {
         self.reading(move |entities| {
@@ -39,7 +38,6 @@ impl Entities {
     ///
     /// # Errors
     /// Below feature level 4 (400), no such app (404).
-    #[doc(hidden)]
     #[boxed]
     pub async fn set_ingress(&self, name: FullyQualifiedName, change: IngressChange) -> Result<Ingress, EntityError> {
         self.up_to_date().await?;

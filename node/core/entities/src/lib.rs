@@ -32,13 +32,10 @@ pub mod auth;
 mod cache;
 pub mod collect;
 mod compat;
-#[doc(hidden)]
 pub mod credentials;
 pub mod encryption;
 mod environment_hash;
-#[doc(hidden)]
 pub mod holds;
-#[doc(hidden)]
 pub mod incarnation;
 mod ingress;
 pub mod last_deployments;
@@ -46,31 +43,23 @@ mod limits;
 mod lists;
 mod own_arguments;
 pub mod packages;
-#[doc(hidden)]
 pub mod precondition;
-#[doc(hidden)]
 pub mod quotas;
 mod reach;
 mod references;
-#[doc(hidden)]
 pub mod requirements;
 pub mod resolve;
 pub mod resolved;
-#[doc(hidden)]
 pub mod rollouts;
 mod rule_ordering;
 mod rules;
-#[doc(hidden)]
 pub mod scales;
-#[doc(hidden)]
 pub mod secrets;
 mod sequences;
 mod stored_kinds;
 mod transactions;
 mod triggers;
-#[doc(hidden)]
 pub mod uploads;
-#[doc(hidden)]
 pub mod versions;
 
 use std::sync::{
@@ -97,7 +86,6 @@ use whisp_cluster::{
     raft::{Groups, PROPOSE_TIMEOUT},
 };
 use whisp_containers::kinds::Kinds;
-#[doc(hidden)]
 pub use whisp_public_api::settings::retry as retry_policy;
 use whisp_transport::liveness::Members;
 
@@ -109,7 +97,6 @@ use self::{
     stored_kinds::StoredKinds,
     versions::{FactsCache, PinnedCache},
 };
-#[doc(hidden)]
 pub use self::{limits::check_action_limits, sequences::component_missing};
 
 /// Bytes that one removal may write below half of `min_free_disk`. Deleting a rule rewrites its trigger, so deleting
@@ -132,7 +119,6 @@ pub struct EntityCaches {
 
 impl EntityCaches {
     /// Drops what was derived from [`Setup::limits`].
-    #[doc(hidden)]
     pub fn system_limits_changed(&self) {
         self.limits.0.clear();
     }
@@ -216,7 +202,6 @@ struct Inner {
 }
 
 /// What [`Entities`] is built from.
-#[doc(hidden)]
 pub struct Setup {
     pub groups: Groups,
     /// [`EntityCaches::meta_applied`] must be called on it for every change that `groups` apply.
@@ -234,7 +219,6 @@ pub struct Setup {
 }
 
 impl Entities {
-    #[doc(hidden)]
     pub fn open(setup: Setup) -> Self {
         let Setup { groups, caches, kinds, members, limits, blobs, keyring, data_key, kept_versions } = setup;
         Self(Arc::new(ThreadSafe::new(Inner {

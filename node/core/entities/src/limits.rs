@@ -30,7 +30,6 @@ impl Default for LimitsCache {
 }
 
 /// Checks that the stored limits of `action` are within the `limits` of the invoking namespace.
-#[doc(hidden)]
 pub fn check_action_limits(action: &Action, limits: &EffectiveLimits) -> Result<(), String> {
     // Namespaces cannot choose the limits of built-in actions.
     if action.exec.kind() == BUILTIN { Ok(()) } else { limits.check_stored(&action.limits) }
@@ -46,14 +45,12 @@ impl Entities {
     }
 
     /// The enforced rate limits of `namespace`.
-    #[doc(hidden)]
     pub async fn rates(&self, namespace: &EntityName) -> Result<Rates, EntityError> {
         let (limits, enforced) = self.limits_with_enforcement(namespace).await?;
         Ok(enforced.select(&limits))
     }
 
     /// Like [`Self::limits`], and also returns which rates are enforced.
-    #[doc(hidden)]
     pub async fn limits_with_enforcement(
         &self,
         namespace: &EntityName,

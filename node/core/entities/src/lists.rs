@@ -43,7 +43,6 @@ impl Page {
 
 impl Entities {
     /// One page of the names in a namespace's `collection`, newest first.
-    #[doc(hidden)]
     pub async fn list(
         &self,
         namespace: EntityName,
@@ -60,7 +59,6 @@ impl Entities {
     }
 
     /// The number of entities in a namespace's `collection`.
-    #[doc(hidden)]
     pub async fn count(&self, namespace: EntityName, collection: Collection) -> Result<u64, EntityError> {
         self.reading(move |entities| Ok(entities.0.meta.count(&namespace, collection, None)?)).await
     }

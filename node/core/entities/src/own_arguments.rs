@@ -51,7 +51,6 @@ impl Setter {
 
 impl ResolvedAction {
     /// `merged` without the parameters that this action added to it. `None` if it can hold none.
-    #[doc(hidden)]
     pub fn own_arguments(&self, merged: &str) -> Option<String> {
         if self.takes_payload_as_is() {
             return None;

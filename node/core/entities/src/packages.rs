@@ -67,7 +67,6 @@ impl Entities {
     }
 
     /// [`Self::put_package`] with a precondition.
-    #[doc(hidden)]
     pub async fn put_package_if(
         &self,
         name: FullyQualifiedName,

@@ -93,7 +93,6 @@ impl Entities {
     }
 
     /// Whether `name` is an action that [`Self::resolve`] finds without reading the store.
-    #[doc(hidden)]
     pub fn is_cached(&self, name: &FullyQualifiedName) -> bool {
         self.0.caches.actions.0.get(name).is_some()
     }
@@ -156,7 +155,6 @@ impl Entities {
 }
 
 /// The name that resolves to the action `provider` with the parameters of `binding`, if there is one.
-#[doc(hidden)]
 pub fn invoked_name(provider: &FullyQualifiedName, binding: Option<&FullyQualifiedName>) -> FullyQualifiedName {
     let Some(binding) = binding else { return provider.clone() };
     let package = EntityPath::package(binding.path.namespace.clone(), binding.name.clone());

@@ -60,10 +60,8 @@ pub struct ResolvedAction {
     /// Annotation `protect-parameters` is the JSON value `true`.
     pub protects_parameters: bool,
     /// Annotation `fork` is the JSON value `true`.
-    #[doc(hidden)]
     pub forks: bool,
     /// The latest slow starts of its containers on this node.
-    #[doc(hidden)]
     pub slow_starts: Arc<parking_lot::Mutex<Vec<std::time::Instant>>>,
     /// What all records of it share.
     pub recorded: Recorded,
@@ -71,42 +69,29 @@ pub struct ResolvedAction {
     pub full_name: String,
     pub version: String,
     pub pace: Arc<Pace>,
-    #[doc(hidden)]
     pub action_type: ActionType,
     /// Set if the action is an app, which takes HTTP requests instead of invocations.
-    #[doc(hidden)]
     pub app: Option<Arc<App>>,
     /// The defaults, unless the action is an app.
-    #[doc(hidden)]
     pub processes: AppProcesses,
     /// Whether the app's source never reads `PORT`, once a start has searched it.
-    #[doc(hidden)]
     pub ignores_port_variable: std::sync::OnceLock<bool>,
     /// Set by [`Self::for_task`].
-    #[doc(hidden)]
     pub task: Option<Arc<Task>>,
     /// Set for a task or worker, whose own memory limit is in `action`.
-    #[doc(hidden)]
     pub server_memory_mb: Option<u32>,
     /// Set if a node has built the action.
-    #[doc(hidden)]
     pub build: Option<Arc<BuildRecord>>,
     /// The zip of the build's dependency layer, for a version that is checked before it is stored.
-    #[doc(hidden)]
     pub unstored_layer: Option<Bytes>,
     /// Set if the action has an uploaded image.
-    #[doc(hidden)]
     pub image_descriptor: Option<String>,
     /// The placement label, if it differs from the kind.
-    #[doc(hidden)]
     pub built_label: Option<String>,
-    #[doc(hidden)]
     pub requirements: NodeRequirements,
     /// Set if the action names secrets.
-    #[doc(hidden)]
     pub secrets: Option<Arc<ActionSecrets>>,
     /// The app's settings. Set only on the current version, not on a stable or pinned one.
-    #[doc(hidden)]
     pub ingress: Ingress,
     /// The one namespace whose calls give the code a credential for their state.
     pub(super) state_namespace: Option<EntityName>,
@@ -117,7 +102,6 @@ pub struct ResolvedAction {
 
 /// What invoking an action does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum ActionType {
     /// Runs it once in a container.
     Primitive,
@@ -227,7 +211,6 @@ impl ResolvedAction {
     }
 
     /// This version of an app as `task` runs it. The records show the task's time limit, and count for no canary.
-    #[doc(hidden)]
     pub fn for_task(&self, task: &Arc<Task>) -> Self {
         let timeout_ms = u32::try_from(task.timeout_ms).unwrap_or(u32::MAX);
         let command = self.for_command(self.processes.task_memory_mb);
@@ -242,7 +225,6 @@ impl ResolvedAction {
     }
 
     /// This version of an app as its workers run it.
-    #[doc(hidden)]
     pub fn for_worker(&self) -> Self {
         self.for_command(self.processes.worker_memory_mb)
     }
@@ -271,13 +253,11 @@ impl ResolvedAction {
     }
 
     /// Whether `caller` alone decides what the container runs. Another namespace's binding can set variables that run code.
-    #[doc(hidden)]
     pub fn is_own_code_of(&self, caller: &EntityName) -> bool {
         self.action.path.namespace == *caller && self.binding.as_ref().is_none_or(|it| it.path.namespace == *caller)
     }
 
     /// Whether the code gets a credential for the state of `caller`.
-    #[doc(hidden)]
     pub fn gets_state_of(&self, caller: &EntityName) -> bool {
         self.state_namespace.as_ref() == Some(caller)
     }
@@ -321,7 +301,6 @@ pub fn filter_name(
 }
 
 /// The `limits` annotation of a record.
-#[doc(hidden)]
 pub fn limits_annotation(limits: &ActionLimits) -> RawJson {
     let mut shown = json!({
         "timeout": limits.timeout_ms,

@@ -62,7 +62,6 @@ pub struct RolloutSummary {
 impl Entities {
     /// The version that the workers and tasks of the app `name` use. `None` if there is no such app, or before its
     /// first promotion.
-    #[doc(hidden)]
     pub async fn serving_app(&self, name: &FullyQualifiedName) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
         match self.action(name, None).await {
             Ok(action) => Ok(action.filter(|action| action.app.is_some()).and_then(ResolvedAction::serving)),
@@ -72,7 +71,6 @@ impl Entities {
     }
 
     /// Empty if the app has been deleted.
-    #[doc(hidden)]
     pub async fn rollout_summary(&self, name: &FullyQualifiedName) -> Result<RolloutSummary, EntityError> {
         let summary = self.read_versions(name.clone(), |_, versions| {
             let (canary, log) = (versions.edit.history.canary, versions.edit.log.unwrap_or_default());
@@ -92,7 +90,6 @@ impl Entities {
     }
 
     /// The kept rollouts of `name`, newest first.
-    #[doc(hidden)]
     pub async fn rollouts(&self, name: &FullyQualifiedName) -> Result<Vec<Rollout>, EntityError> {
         self.check_rollouts_level()?;
         let name = name.clone();
@@ -100,7 +97,6 @@ impl Entities {
     }
 
     /// The unfinished rollout of `name`, with the revision of its version.
-    #[doc(hidden)]
     pub async fn unfinished_rollout(
         &self,
         name: &FullyQualifiedName,
@@ -114,7 +110,6 @@ impl Entities {
     }
 
     /// Scans the rollouts of all apps. Skips what is corrupt, which is reported when it is used.
-    #[doc(hidden)]
     pub async fn apps_in_rollout(&self) -> Result<Vec<FullyQualifiedName>, EntityError> {
         self.reading(|entities| {
             let mut names = Vec::new();
@@ -131,7 +126,6 @@ impl Entities {
     }
 
     /// Whether the release command of `name` may start now as the task `id`.
-    #[doc(hidden)]
     pub async fn awaits_release(&self, name: &FullyQualifiedName, id: ActivationId) -> Result<bool, EntityError> {
         // Work whose start is granted has just caught up, and must not wait for a leader.
         if self.awaits_release_here(name, id).await? {

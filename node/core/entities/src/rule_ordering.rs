@@ -27,7 +27,6 @@ impl Entities {
     ///
     /// # Errors
     /// 404 if the rule was deleted after its trigger was read. Running it unordered could overtake its earlier work.
-    #[doc(hidden)]
     pub async fn rule_ordering(&self, name: &FullyQualifiedName) -> Result<Option<RuleOrdering>, EntityError> {
         let ordering = match self.0.caches.rule_ordering.0.get(name) {
             Some(cached) => cached,

@@ -22,7 +22,6 @@ impl Entities {
     ///
     /// # Errors
     /// Missing (404), or another kind of entity (409).
-    #[doc(hidden)]
     pub async fn rule(&self, name: FullyQualifiedName) -> Result<(Rule, RuleStatus), EntityError> {
         self.reading(move |entities| {
             let (_, rule) = read(&entities.0.meta, &name)?.ok_or_else(EntityError::missing)?;
@@ -37,7 +36,6 @@ impl Entities {
     /// # Errors
     /// The trigger or action is missing (400) or not readable (403, 404); the rule already exists or is another kind of
     /// entity (409); the annotation `ordered` is refused (400).
-    #[doc(hidden)]
     pub async fn put_rule(
         &self,
         name: FullyQualifiedName,
@@ -101,7 +99,6 @@ impl Entities {
     ///
     /// # Errors
     /// As [`Self::rule`]; also 404 for enabling a rule whose trigger is gone.
-    #[doc(hidden)]
     pub async fn set_rule_status(&self, name: FullyQualifiedName, wanted: RuleStatus) -> Result<(), EntityError> {
         self.transact(DiskUse::Grows, move |entities| {
             let (revision, rule) = read(&entities.0.meta, &name)?.ok_or_else(EntityError::missing)?;
@@ -123,7 +120,6 @@ impl Entities {
     ///
     /// # Errors
     /// As [`Self::rule`].
-    #[doc(hidden)]
     pub async fn delete_rule(&self, name: FullyQualifiedName) -> Result<Rule, EntityError> {
         self.transact(DiskUse::Shrinks, move |entities| {
             let (revision, rule) = read(&entities.0.meta, &name)?.ok_or_else(EntityError::missing)?;

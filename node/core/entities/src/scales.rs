@@ -76,7 +76,6 @@ impl Entities {
     ///
     /// # Errors
     /// 404 if there is no such app.
-    #[doc(hidden)]
     #[boxed]
     pub async fn scale(&self, name: FullyQualifiedName) -> Result<ScaleReport, EntityError> {
         let commands = self.worker_commands(&name).await?.unwrap_or_default();
@@ -87,7 +86,6 @@ impl Entities {
     ///
     /// # Errors
     /// An unknown type or too many workers (400), a limit or quota (403), no such app (404), no serving version (409).
-    #[doc(hidden)]
     #[boxed]
     pub async fn set_scale(
         &self,

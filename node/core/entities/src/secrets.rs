@@ -85,7 +85,6 @@ fn check_value(value: &str) -> Result<(), EntityError> {
 impl Entities {
     /// Creates or replaces a secret. Once this returns, no activation or request starts with the previous value.
     /// An unchanged value is not written, because a new revision would replace the containers that have it.
-    #[doc(hidden)]
     pub async fn set_secret(
         &self,
         namespace: EntityName,
@@ -115,13 +114,11 @@ impl Entities {
     }
 
     /// By name.
-    #[doc(hidden)]
     pub async fn secrets(&self, namespace: EntityName) -> Result<Vec<SecretInfo>, EntityError> {
         self.reading(move |entities| entities.read_secrets(&namespace)).await
     }
 
     /// Without `force`, a secret stays while a feed, or a version that is in service, names it.
-    #[doc(hidden)]
     pub async fn delete_secret(
         &self,
         namespace: EntityName,
@@ -190,7 +187,6 @@ impl Entities {
     }
 
     /// The revision and value of a secret, for an action or feed of `namespace`. Blocks on the store.
-    #[doc(hidden)]
     pub fn secret_value(
         &self,
         namespace: &EntityName,

@@ -68,7 +68,6 @@ impl Entities {
     ///
     /// # Errors
     /// As [`references::check_access`] and [`ResolvedAction::check_reference`].
-    #[doc(hidden)]
     pub async fn check_invocation(&self, caller: &EntityName, action: &ResolvedAction) -> Result<(), EntityError> {
         let Exec::Sequence { components } = &action.action.exec else { return Ok(()) };
         for component in components {

@@ -34,7 +34,6 @@ pub type StoredKinds = BTreeMap<String, KindUsage>;
 
 impl Entities {
     /// The kinds that actions can be created with: this node's, those that it builds and those of its live peers.
-    #[doc(hidden)]
     pub fn cluster_kinds(&self) -> Cow<'_, Kinds> {
         self.0.kinds.including(self.0.members.peer_kinds().all())
     }
@@ -72,7 +71,6 @@ impl Entities {
     }
 
     /// Scans all entities, unless none has changed since the last scan.
-    #[doc(hidden)]
     pub async fn stored_kinds(&self) -> Result<Arc<StoredKinds>, EntityError> {
         self.reading(|entities| {
             // The lock is held during the scan, so that concurrent callers share it.

@@ -20,7 +20,6 @@ impl Entities {
     ///
     /// # Errors
     /// Missing (404), or another kind of entity (409).
-    #[doc(hidden)]
     pub async fn trigger(&self, name: &FullyQualifiedName) -> Result<Trigger, EntityError> {
         // Every fire reads its trigger, so avoid the blocking pool where possible.
         let found = match read(&CachedSource(&self.0.meta), name) {
@@ -37,7 +36,6 @@ impl Entities {
     ///
     /// # Errors
     /// Invalid feed name (400); already exists or is another kind of entity (409).
-    #[doc(hidden)]
     pub async fn put_trigger(
         &self,
         name: FullyQualifiedName,
@@ -68,7 +66,6 @@ impl Entities {
     ///
     /// # Errors
     /// As [`Self::trigger`].
-    #[doc(hidden)]
     pub async fn delete_trigger(&self, name: FullyQualifiedName) -> Result<Trigger, EntityError> {
         self.transact(DiskUse::Shrinks, move |entities| {
             let (revision, trigger) = read(&entities.0.meta, &name)?.ok_or_else(EntityError::missing)?;

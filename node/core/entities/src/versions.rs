@@ -33,7 +33,6 @@ use protocol::{
     messages,
 };
 
-#[doc(hidden)]
 pub use self::{
     assets::AssetSource,
     canary::Weight,
@@ -58,7 +57,6 @@ const HISTORY_OFF: &str = "Its history is off. To keep versions from now on, set
 
 /// How a request names a version: `0.0.3`, or `r1234` for a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[doc(hidden)]
 pub enum Selector {
     /// The newest version with this number.
     Version(SemVer),

@@ -7,11 +7,9 @@ use serde::Deserialize;
 use url::Url;
 
 /// The default limit of each namespace's dead letters.
-#[doc(hidden)]
 pub const DEFAULT_DEAD_LETTERS: DeadLetterSize = DeadLetterSize { count: 1000, bytes: ByteSize::mib(64).bytes() };
 
 /// How many activations may wait for a blocking call by default, each for the next.
-#[doc(hidden)]
 pub const DEFAULT_MAX_CALL_DEPTH: u32 = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +51,6 @@ impl StoreLevel {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-#[doc(hidden)]
 pub struct Tracing {
     /// The complete URL that spans are posted to.
     pub endpoint: Url,

@@ -14,7 +14,6 @@ pub(crate) fn recursion_failure() -> AcquireError {
 
 /// Why an invocation has neither a result nor was accepted.
 #[derive(Debug, Clone, thiserror::Error)]
-#[doc(hidden)]
 pub enum InvocationError {
     /// Nothing ran.
     #[error("System is overloaded, try again later.")]

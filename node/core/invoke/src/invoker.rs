@@ -193,7 +193,6 @@ struct Visitor {
 }
 
 impl Invoker {
-    #[doc(hidden)]
     pub fn start(setup: Setup) -> Self {
         let Setup { parts, config, dead_letters, max_call_depth, tracer, app_logs, grants, new_responder } = setup;
         let Parts { groups, entities, keys, pools, remote, records, metrics, background, .. } = parts;
@@ -252,14 +251,12 @@ impl Invoker {
         })))
     }
 
-    #[doc(hidden)]
     pub fn disk_shares(&self) -> &disk_shares::DiskShares {
         self.0.context.records.disk_shares()
     }
 
     /// Runs or accepts an invocation, and holds the throttle's `permit` until its outcome. The work continues if this
     /// future is dropped.
-    #[doc(hidden)]
     pub fn invoke_admitted(
         &self,
         invocation: AdmittedInput<Invocation>,
@@ -270,7 +267,6 @@ impl Invoker {
 
     /// Like [`Self::invoke_admitted`], for a web request. With the extension `.http`, it returns a streamed body as it
     /// is produced instead of collecting it. Dropping this future or the stream cancels the stream.
-    #[doc(hidden)]
     pub async fn invoke_web(
         &self,
         invocation: AdmittedInput<Invocation>,
@@ -346,7 +342,6 @@ impl Invoker {
 
     /// The caller of work that a feed or web action starts as `user`. From feature level 4, such work belongs to the
     /// namespace, and continues without that user.
-    #[doc(hidden)]
     pub fn namespace_caller(&self, user: &Identity) -> Arc<Identity> {
         let context = &self.0.context;
         let outlives_user =
@@ -402,7 +397,6 @@ impl Invoker {
     }
 
     /// Starts the service for maps. Call it once.
-    #[doc(hidden)]
     pub fn start_maps(&self, settings: LiveSetting<MapSettings>, registry: &mut Registry) -> Maps {
         let parts = MapParts {
             context: Arc::clone(&self.0.context),
@@ -414,7 +408,6 @@ impl Invoker {
     }
 
     /// Starts serving apps, with at most `max_connections` connections to them in use. Call it once.
-    #[doc(hidden)]
     pub fn start_apps(&self, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Apps {
         let parts = AppParts {
             scheduler: Arc::clone(&self.0.scheduler),
@@ -426,28 +419,23 @@ impl Invoker {
         Apps::start(parts, limits, max_connections, registry)
     }
 
-    #[doc(hidden)]
     pub fn throttle(&self) -> &Throttle {
         &self.0.throttle
     }
 
-    #[doc(hidden)]
     pub fn members(&self) -> &Members {
         &self.0.context.members
     }
 
-    #[doc(hidden)]
     pub fn dead_letters(&self) -> &DeadLetters {
         &self.0.backlog.dead_letters
     }
 
     /// How many unfinished activations one ordering key of `namespace` may have.
-    #[doc(hidden)]
     pub async fn ordering_limit(&self, namespace: &EntityName) -> Result<u32, EntityError> {
         self.0.backlog.ordering_limit(namespace).await
     }
 
-    #[doc(hidden)]
     pub fn tracer(&self) -> Option<&Tracer> {
         self.0.context.tracer.as_ref()
     }
@@ -468,7 +456,6 @@ impl Invoker {
     }
 
     /// Whether this node advertises that it takes work.
-    #[doc(hidden)]
     pub fn takes_work(&self) -> bool {
         self.0.scheduler.forwarder.node_load(Default::default()).takes_work()
     }
@@ -486,7 +473,6 @@ impl Invoker {
     }
 
     /// Does the same whenever this node is short of disk space. Returns when scheduling stops.
-    #[doc(hidden)]
     pub async fn release_on_low_disk_space(self) {
         self.0.backlog.release_on_low_disk_space().await;
     }
@@ -519,7 +505,6 @@ impl Invoker {
     }
 
     /// Waits until no task or worker runs here.
-    #[doc(hidden)]
     pub async fn commands_ended(&self) {
         while self.0.runs_commands() {
             tokio::time::sleep(FULL_PAUSE).await;
@@ -536,7 +521,6 @@ impl Invoker {
 
     /// Stops the activations that a drain has given up on, and waits briefly for their records. Without this, a
     /// blocking call or a stream would end with the process and leave neither a record nor usage.
-    #[doc(hidden)]
     pub async fn interrupt(&self) {
         self.0.context.active.interrupt_all();
         self.0.workers.all().iter().for_each(|worker| worker.shorten_grace());

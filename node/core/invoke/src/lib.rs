@@ -51,13 +51,10 @@
 
 pub mod activations;
 mod api_key;
-#[doc(hidden)]
 pub mod apps;
 mod backlog;
-#[doc(hidden)]
 pub mod build_history;
 mod built;
-#[doc(hidden)]
 pub mod call_chain;
 mod chunk;
 mod compat;
@@ -66,47 +63,31 @@ mod context;
 mod error;
 mod flow;
 mod forwarding;
-#[doc(hidden)]
 pub mod grants;
 mod invoker;
 mod job;
-#[doc(hidden)]
 pub mod large_payloads;
 mod launch;
 #[cfg(test)]
 mod layering;
-#[doc(hidden)]
 pub mod lineage;
-#[doc(hidden)]
 pub mod logs;
-#[doc(hidden)]
 pub mod maps;
-#[doc(hidden)]
 pub mod media_type;
 mod open_streams;
 mod run;
-#[doc(hidden)]
 pub mod schedule_runs;
 mod scheduler;
-#[doc(hidden)]
 pub mod shortage;
-#[doc(hidden)]
 pub mod sites;
 mod start;
-#[doc(hidden)]
 pub mod stream;
-#[doc(hidden)]
 pub mod tasks;
 pub mod telemetry;
-#[doc(hidden)]
 pub mod throttle;
-#[doc(hidden)]
 pub mod trace_origin;
-#[doc(hidden)]
 pub mod usage;
-#[doc(hidden)]
 pub mod web;
-#[doc(hidden)]
 pub mod workers;
 
 use std::time::Duration;
@@ -117,7 +98,6 @@ pub use self::{
     invoker::{Invoker, Parts, Remote},
     job::{Invocation, Invoked},
 };
-#[doc(hidden)]
 pub use self::{
     context::MemberAnswer,
     error::InvocationError,

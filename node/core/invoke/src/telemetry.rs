@@ -6,12 +6,9 @@
 //! Traces are separate from logs: `protocol::trace` carries a trace with its work, `tracer` builds spans, and `export`
 //! sends them.
 
-#[doc(hidden)]
 pub mod export;
 mod log_queue;
-#[doc(hidden)]
 pub mod stderr;
-#[doc(hidden)]
 pub mod tracer;
 
 use std::{
@@ -55,7 +52,6 @@ const NOISY_WHILE_STOPPING: [&str; 2] = ["openraft::raft::raft_inner", "actix_se
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// Leaves out, from now on, the errors with which libraries react to an orderly stop of the process.
-#[doc(hidden)]
 pub fn expect_stop() {
     IS_STOPPING.store(true, Ordering::Release);
 }
@@ -77,7 +73,6 @@ pub fn init(format: LogFormat) -> Result<(), FilterError> {
 }
 
 /// Like [`init`], but a thread that logs never waits for the reader. Call [`stderr::flush`] before the process ends.
-#[doc(hidden)]
 pub fn init_queued(format: LogFormat) -> Result<(), FilterError> {
     install(format, || stderr::QueuedStderr)
 }
@@ -131,7 +126,6 @@ pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Trans
 }
 
 /// The trace context of the current transaction.
-#[doc(hidden)]
 pub fn current_trace() -> Option<TraceContext> {
     TRANSACTION.try_with(|this| Lineage::decode(&this.as_ref()?.id.0).trace).ok().flatten()
 }

@@ -26,7 +26,6 @@ use crate::lineage::Lineage;
 pub const STRICT: &str = protocol::annotations::WEB_STRICT;
 
 /// The arguments in which the node describes a request. A caller cannot set them.
-#[doc(hidden)]
 pub const CONTEXT_ARGUMENTS: [&str; 6] =
     ["__ow_method", "__ow_headers", "__ow_path", "__ow_user", "__ow_query", "__ow_body"];
 

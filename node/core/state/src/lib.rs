@@ -1,6 +1,5 @@
 //! The key-value stores of namespaces: linearizable reads and writes at the leader of a namespace's shard.
 
-#![doc(hidden)]
 // A proposal nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 

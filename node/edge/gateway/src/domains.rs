@@ -83,7 +83,6 @@ pub async fn grant(
 ///
 /// # Errors
 /// [`GatewayError`].
-#[doc(hidden)]
 #[boxed]
 pub async fn grant_among(
     groups: &Groups,

@@ -60,7 +60,6 @@ impl Gateway {
         Self::start_with(config.into(), LiveSetting::default(), groups, key, policies, work, registry)
     }
 
-    #[doc(hidden)]
     pub fn start_with(
         config: LiveSetting<GatewayConfig>,
         names: LiveSetting<HostNames>,
@@ -151,7 +150,6 @@ impl Gateway {
     }
 
     /// The domains of `namespace` that are not bound to an app.
-    #[doc(hidden)]
     pub fn api_domains(&self, namespace: &EntityName) -> Vec<String> {
         self.domains(namespace).into_iter().filter(|domain| self.app_at(domain).is_none()).collect()
     }

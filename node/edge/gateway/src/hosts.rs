@@ -40,7 +40,6 @@ impl From<Claim> for Route {
     }
 }
 
-#[doc(hidden)]
 impl Gateway {
     /// Whether [`Self::app_at`] can find anything.
     pub fn may_have_apps(&self) -> bool {

@@ -21,7 +21,6 @@ mod compat;
 pub mod domains;
 mod error;
 mod gateway;
-#[doc(hidden)]
 pub mod hosts;
 mod manage;
 pub mod policy;
@@ -34,7 +33,6 @@ pub use whisp_api_spec::{
     swagger::{Backend, Cors, Definition, MAX_SWAGGER_BYTES, METHODS, Operation, ResponseType},
 };
 
-#[doc(hidden)]
 pub use self::hosts::AppHost;
 pub use self::{
     error::GatewayError,

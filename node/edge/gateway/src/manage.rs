@@ -89,7 +89,6 @@ impl Gateway {
     ///
     /// # Errors
     /// [`GatewayError`]; the API stays as it was, unless the outcome of a proposal is unknown.
-    #[doc(hidden)]
     #[boxed]
     pub async fn create_api(
         &self,
@@ -166,7 +165,6 @@ impl Gateway {
     ///
     /// # Errors
     /// As [`Self::create`].
-    #[doc(hidden)]
     #[boxed]
     pub async fn delete_api(&self, turn: Turn, removal: Removal) -> Result<Vec<String>, GatewayError> {
         self.change(&turn.caller, move |gateway, apis| {

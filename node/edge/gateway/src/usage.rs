@@ -120,7 +120,6 @@ impl Recorder {
     }
 
     /// Waits until the calls of `namespace` so far are stored.
-    #[doc(hidden)]
     pub async fn flushed(&self, namespace: &EntityName) {
         let shard = self.0.groups.shard_of(namespace);
         let stored = self.0.pending.lock().get(&shard).map(|buffer| buffer.stored.subscribe());

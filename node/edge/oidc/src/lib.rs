@@ -2,8 +2,6 @@
 //!
 //! `issuers` downloads and caches signing keys, and `jwt` checks a token with them. [`Verifier`] does both for one issuer.
 
-#![doc(hidden)]
-
 mod issuers;
 mod jwt;
 

@@ -14,7 +14,6 @@ pub struct TlsConfig {
 }
 
 /// The settings that are not in [`TlsConfig`].
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct TlsOptions {
     /// Apps' labels are directly under this domain.
@@ -25,7 +24,6 @@ pub struct TlsOptions {
 }
 
 /// The operator's account at a CA, to which the cluster's ACME account is bound (RFC 8555, 7.3.4).
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalAccount {
     pub key_id: String,

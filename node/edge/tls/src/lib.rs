@@ -65,7 +65,6 @@ impl Certificates {
     }
 
     /// Replaces [`TlsOptions::apps_domain`].
-    #[doc(hidden)]
     pub fn set_apps_domain(&self, domain: String) {
         self.cluster.served.set_apps_domain(Some(domain), self.cluster.config.acme.as_ref());
     }
@@ -74,7 +73,6 @@ impl Certificates {
     ///
     /// # Errors
     /// As [`Self::start`].
-    #[doc(hidden)]
     #[boxed]
     pub async fn start_with(
         config: TlsConfig,
@@ -125,13 +123,11 @@ impl Certificates {
     }
 
     /// Whether `host` is served with an unexpired certificate from a file or from ACME.
-    #[doc(hidden)]
     pub fn has_public_certificate(&self, host: &str) -> bool {
         self.cluster.served.has_public_certificate(host, certificate::now())
     }
 
     /// The certificate of a claimed label's full name or a granted domain. `None` if no public one is to be expected.
-    #[doc(hidden)]
     pub fn of_host(&self, host: &str) -> Option<HostCertificate> {
         let Cluster { served, groups, .. } = &self.cluster;
         if self.has_public_certificate(host) {

@@ -66,7 +66,6 @@ impl Feeds {
     ///
     /// # Errors
     /// No such app (404).
-    #[doc(hidden)]
     #[boxed]
     pub async fn app_schedules(&self, app: &FullyQualifiedName) -> Result<Vec<AppScheduleStatus>, EntityError> {
         // If this fails, the ticks wait too, and their `problem` says so.
@@ -91,7 +90,6 @@ impl Feeds {
     ///
     /// # Errors
     /// Invalid, too many, or below feature level 4 (400); no such app (404).
-    #[doc(hidden)]
     #[boxed]
     pub async fn put_app_schedule(
         &self,
@@ -136,7 +134,6 @@ impl Feeds {
     ///
     /// # Errors
     /// No such app or schedule (404).
-    #[doc(hidden)]
     #[boxed]
     pub async fn delete_app_schedule(&self, app: &FullyQualifiedName, name: &str) -> Result<AppSchedule, EntityError> {
         let context = &self.context;

@@ -17,7 +17,6 @@ pub trait Host: Send + Sync {
     fn default_subject(&self, namespace: &EntityName) -> Option<String>;
 
     /// The subject of `credentials`, if they are a named key or an action's key that may deploy to `namespace`.
-    #[doc(hidden)]
     fn deployer(&self, _credentials: &str, _namespace: &EntityName) -> Option<String> {
         None
     }
@@ -26,7 +25,6 @@ pub trait Host: Send + Sync {
     ///
     /// # Errors
     /// If the name is invalid, or the secret cannot be read.
-    #[doc(hidden)]
     fn secret(&self, _namespace: &EntityName, _name: &str) -> Result<Option<(Revision, String)>, Unavailable> {
         Ok(None)
     }
@@ -45,7 +43,6 @@ pub trait Host: Send + Sync {
     ) -> Result<Box<dyn Admitted>, Refusal>;
 
     /// Like [`Host::admit`], for events of a source that may give them ordering keys or, for changes of state, a depth.
-    #[doc(hidden)]
     async fn admit_from(
         &self,
         _source: &'static dyn Source,
@@ -58,7 +55,6 @@ pub trait Host: Send + Sync {
     }
 
     /// Like [`Host::admit`], for the ticks of a schedule, which become tasks of `app`.
-    #[doc(hidden)]
     async fn admit_ticks(
         &self,
         _owner: &Identity,
@@ -74,7 +70,6 @@ pub trait Host: Send + Sync {
     ///
     /// # Errors
     /// If it cannot be read.
-    #[doc(hidden)]
     async fn serving_version(
         &self,
         _app: &FullyQualifiedName,
@@ -86,7 +81,6 @@ pub trait Host: Send + Sync {
     ///
     /// # Errors
     /// [`Refusal`] if it cannot be read.
-    #[doc(hidden)]
     async fn max_payload(&self, _owner: &Identity) -> Result<Option<u64>, Refusal> {
         Ok(None)
     }
@@ -95,7 +89,6 @@ pub trait Host: Send + Sync {
     ///
     /// # Errors
     /// [`Refusal`] if the rules cannot be read.
-    #[doc(hidden)]
     async fn has_ordered_rule(&self, _trigger: &FullyQualifiedName) -> Result<bool, Refusal> {
         Ok(false)
     }
@@ -153,7 +146,6 @@ pub struct Committed {
 }
 
 /// The `retry_after` of a refusal that may end at any moment and is cheap to repeat. The feed then chooses the delay.
-#[doc(hidden)]
 pub const RETRY_WITH_BACKOFF: Duration = Duration::ZERO;
 
 /// Why events were not admitted or committed.

@@ -21,7 +21,6 @@
 //! | `monitor`, `status`, `metrics`, `redact` | what READ and `/metrics` show |
 //! | `unread` | whether a feed has events that it has not read |
 
-#[doc(hidden)]
 pub mod app_schedules;
 mod changes;
 mod connector;
@@ -39,7 +38,6 @@ mod push;
 mod redact;
 mod releases;
 mod schedule;
-#[doc(hidden)]
 pub mod schedule_control;
 mod secrets;
 mod shard;
@@ -73,7 +71,6 @@ pub use self::{
     subscription::delete_with_trigger,
     unread::Reading,
 };
-#[doc(hidden)]
 pub use self::{
     ordered_rules::check_rule_against_feed,
     owner::{Departure, StoppedFeeds},
@@ -124,7 +121,6 @@ impl Feeds {
     }
 
     /// Like [`Self::start`], with `limits` in place of [`Setup::limits`].
-    #[doc(hidden)]
     pub fn start_with(limits: LiveSetting<Limits>, setup: Setup, registry: &mut Registry) -> Self {
         let Setup { groups, members, key, egress, host, draining, public_url, runtime, .. } = setup;
         let context = Arc::new(Context {

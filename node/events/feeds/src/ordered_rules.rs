@@ -16,7 +16,6 @@ use crate::{context::Unavailable, source::Source, sources::kafka::Kafka, subscri
 ///
 /// # Errors
 /// 400 for a pointer and a Kafka feed.
-#[doc(hidden)]
 pub fn check_rule_against_feed(meta: &MetaReader, rule: &Rule, txn: &mut MetaTxn) -> Result<(), EntityError> {
     if has_pointer(rule)
         && let Some(feed) = Subscription::read_in(meta, &rule.trigger, txn)?

@@ -139,7 +139,6 @@ fn scan_users(groups: &Groups, namespace: &EntityName, except: Option<&str>) -> 
 }
 
 /// How a user loses access to a namespace.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
     Block,
@@ -147,7 +146,6 @@ pub enum Departure {
 }
 
 /// The triggers whose feeds do not continue after a [`Departure`].
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct StoppedFeeds {
     pub deleted: Vec<String>,

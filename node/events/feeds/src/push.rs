@@ -39,7 +39,6 @@ impl ActiveFeed {
     ///
     /// # Errors
     /// [`PushError::Unavailable`].
-    #[doc(hidden)]
     pub fn check_signing_secret(&self) -> Result<(), PushError> {
         if self.0.secrets.iter().any(|used| used.credential.pointer == SIGNING_SECRET.pointer && used.state.is_err()) {
             return Err(PushError::Unavailable("The signing secret of this webhook is missing or invalid.".to_owned()));

@@ -176,7 +176,6 @@ pub(crate) fn outdated_credential(
 ///
 /// # Errors
 /// If the feeds cannot be read.
-#[doc(hidden)]
 pub fn users_of_secret(
     groups: &Groups,
     key: &DataKey,

@@ -113,23 +113,19 @@ pub trait Source: Send + Sync {
     }
 
     /// The name of an option in `config` that nodes below feature level 3 would ignore or misread.
-    #[doc(hidden)]
     fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {
         None
     }
 
     /// Adds to `config` what [`Connector::update`] must know about the `previous` one. The result is not stored.
-    #[doc(hidden)]
     fn add_previous(&self, _config: &mut Value, _previous: &Value) {}
 
     /// The keys of the namespace's state whose changes a stream delivers, in place of a connector's events.
-    #[doc(hidden)]
     fn watch(&self, _config: &Value) -> Option<Watch> {
         None
     }
 
     /// The keys by which a rule with `ordered: true` orders `event`, if the source has keys of its own.
-    #[doc(hidden)]
     fn ordering_keys(&self, _event: &Event) -> Option<OrderingKeys> {
         None
     }
@@ -218,13 +214,11 @@ pub enum Event {
     Gap(String),
     /// A fire with what [`Source::ordering_keys`] cannot read from its payload: a row's keys before and after a change.
     /// A connector sends it only to a node that asks for it, and it is stored only from feature level 4.
-    #[doc(hidden)]
     KeyedFire(RawJson, Vec<String>),
 }
 
 impl Event {
     /// The payload of either kind of fire.
-    #[doc(hidden)]
     pub fn payload(&self) -> Option<&RawJson> {
         match self {
             Self::Fire(payload) | Self::KeyedFire(payload, _) => Some(payload),

@@ -17,14 +17,12 @@ use crate::{
 
 impl Feeds {
     /// The feeds on this node that deliver nothing at the moment.
-    #[doc(hidden)]
     pub fn stalled_here(&self) -> Vec<IncidentKey> {
         let keys = self.context.monitors.matching(|health| finding(health).is_failure());
         keys.iter().filter_map(|key| IncidentKey::parse(IncidentKind::Feed, key)).collect()
     }
 
     /// `None` if the feed's node does not tell.
-    #[doc(hidden)]
     #[boxed]
     pub async fn assess(&self, feed: &IncidentKey) -> Result<Option<Finding>, Unavailable> {
         let is_about_signatures = feed.process.as_deref() == Some(SIGNATURE);

@@ -34,7 +34,6 @@ impl Feeds {
     ///
     /// # Errors
     /// [`Unavailable`].
-    #[doc(hidden)]
     pub async fn find(&self, namespace: &EntityName, trigger: &str) -> Result<Option<Value>, Unavailable> {
         // A name comes before all that begin with it.
         let first = self.list_with_prefix(namespace, format!("{namespace}/{trigger}"), 0, 1).await?.pop();

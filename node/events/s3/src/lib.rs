@@ -6,8 +6,6 @@
 //! | `client`, `retry`, `listing` | requests and responses |
 //! | `storage` | multipart uploads |
 
-#![doc(hidden)]
-
 mod bucket;
 mod client;
 mod listing;

@@ -198,7 +198,6 @@ impl AppServer {
     ///
     /// # Errors
     /// The container must not be used.
-    #[doc(hidden)]
     pub async fn mount_folders(&self, namespace: &str) -> Result<(), CreateError> {
         self.process.mount_folders(namespace).await
     }
@@ -242,7 +241,6 @@ impl AppServer {
 
     /// Like [`Self::start`], but also accepts `own_port`, which the app names as its server's. That future is polled
     /// only once the server has opened another port than `$PORT`.
-    #[doc(hidden)]
     pub async fn start_on_any_port(
         self: &Arc<Self>,
         launch: &Launch,
@@ -341,13 +339,11 @@ impl AppServer {
     }
 
     /// A new meter for the running process, if the node can see it. Admission does not count what it measures.
-    #[doc(hidden)]
     pub async fn cpu_meter(&self) -> Option<CpuMeter> {
         Some(CpuMeter::new(vec![self.process.root_pid().await?], None))
     }
 
     /// The most memory that the container has used, in bytes.
-    #[doc(hidden)]
     pub async fn peak_memory(&self) -> Option<u64> {
         self.process.gauges().await?.peak_memory()
     }

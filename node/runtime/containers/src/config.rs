@@ -12,7 +12,6 @@ pub use self::shared_images::SharedImages;
 
 /// The `idle_timeout` if none is set. A pool then shrinks to one container, whose removal is left to eviction. The extra
 /// nanosecond tells it from a setting of 30 days.
-#[doc(hidden)]
 pub const NO_IDLE_TIMEOUT: Duration = Duration::new(30 * 24 * 3600, 1);
 
 #[derive(Debug, Clone, PartialEq)]

@@ -33,7 +33,6 @@ const MIN_IDLE_TIME: Duration = Duration::from_millis(100);
 
 /// What a function's container is doing, which decides how it is stopped. A shared one has the greatest of its handles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Phase {
     Idle,
     /// It could not be reached between calls, probably because its process is exiting.
@@ -54,17 +53,12 @@ pub struct Live {
     /// Time spent on creation and `/init`: the cost of replacing the container.
     pub start_took: Duration,
     /// Data of the container's user, which is dropped with the last handle to the container.
-    #[doc(hidden)]
     pub attachment: Option<Arc<dyn Any + Send + Sync>>,
     /// Set by a function's `/init`.
-    #[doc(hidden)]
     pub error_mask: Option<Arc<ErrorMask>>,
-    #[doc(hidden)]
     pub vitals: Option<Arc<Vitals>>,
-    #[doc(hidden)]
     pub phase: Phase,
     /// Whether the last item of a map that it ran has thrown an exception.
-    #[doc(hidden)]
     pub has_thrown: bool,
     /// Held until `/init` has succeeded, because the runtime takes CPU time until then.
     pub(crate) boot_permit: Option<DropGuard>,
@@ -180,7 +174,6 @@ impl Live {
     ///
     /// # Errors
     /// The container must not be used. No call has started in it.
-    #[doc(hidden)]
     pub async fn settle(&mut self) -> io::Result<()> {
         let settled = async {
             let connection = match self.connection.take() {
@@ -196,7 +189,6 @@ impl Live {
     }
 
     /// Output belongs to the activation `id` from now on.
-    #[doc(hidden)]
     pub async fn begin_activation(&mut self, id: protocol::ActivationId) {
         let was_idle = || self.connection.as_ref().is_none_or(|connection| connection.idle_time() >= MIN_IDLE_TIME);
         if !self.container.has_launcher() && self.initialized && was_idle() {

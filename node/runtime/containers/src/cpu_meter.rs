@@ -124,7 +124,6 @@ impl CpuMeter {
     }
 
     /// By how much the container's CPU time exceeds `total`. It ends no lap, and reads no file for an idle container.
-    #[doc(hidden)]
     pub fn used_beyond(&self, total: Duration) -> Duration {
         if self.state.lock().tree.cpu_time() != Some(total) {
             self.sample();

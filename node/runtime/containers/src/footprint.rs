@@ -1,7 +1,6 @@
 //! The measure of a paused container.
 
 /// What a paused container takes from its host.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Footprint {
     /// Memory, in bytes.

@@ -50,7 +50,6 @@ pub trait Share: Sized {
     /// Merges two handles, keeping the state that `other` recorded.
     fn join(self, other: Self) -> Self;
     /// Whether the current worker used the container last, and so calls it at less cost than others.
-    #[doc(hidden)]
     fn is_local(&self) -> bool {
         false
     }

@@ -1,7 +1,6 @@
 //! The kinds that can be used here: those of the runtimes manifest that the back end can run.
 
 pub(crate) mod buildable;
-#[doc(hidden)]
 pub mod labels;
 
 use std::{

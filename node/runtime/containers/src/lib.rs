@@ -37,23 +37,17 @@
 //! | [`pool`] | the entry point: actors, leases and the warm path |
 //! | `compat` | the released items, as adapters |
 
-#[doc(hidden)]
 pub mod admission;
-#[doc(hidden)]
 pub mod app;
 pub mod backend;
-#[doc(hidden)]
 pub mod built;
 mod census;
 mod compat;
 pub mod config;
 pub mod container;
-#[doc(hidden)]
 pub mod cpu_meter;
-#[doc(hidden)]
 pub mod disk_space;
 mod footprint;
-#[doc(hidden)]
 pub mod held;
 pub mod kinds;
 #[cfg(test)]
@@ -67,21 +61,15 @@ pub mod placement;
 pub mod pool;
 pub mod prewarm;
 mod provision;
-#[doc(hidden)]
 pub mod queue;
 pub mod runtime;
 mod shared;
 mod shrink;
-#[doc(hidden)]
 pub mod spec;
-#[doc(hidden)]
 pub mod template;
-#[doc(hidden)]
 pub mod vitals;
-#[doc(hidden)]
 pub mod workload;
 
-#[doc(hidden)]
 pub use self::{
     compat::placement as released_placement,
     spec::{PoolId, PoolSpec},

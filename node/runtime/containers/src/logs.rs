@@ -26,7 +26,6 @@ use time::UtcDateTime;
 
 pub(crate) use self::mask::MaskFilter;
 pub use self::{concurrent::ConcurrentLogs, pending::PendingLogs};
-#[doc(hidden)]
 pub use self::{
     idle::{IdleLog, OutputSink},
     live::{LiveLog, LogWatcher},
@@ -127,7 +126,6 @@ impl LogBuffer {
     }
 
     /// Masks all further output.
-    #[doc(hidden)]
     pub fn set_mask(&mut self, mask: &Arc<LogMask>) {
         self.filters.iter_mut().for_each(|filter| filter.mask = Some(Arc::clone(mask)));
     }
@@ -320,7 +318,6 @@ pub(crate) fn error_heading(line: &str) -> Option<String> {
 }
 
 /// A line that the node adds to a collected log.
-#[doc(hidden)]
 pub fn node_line(message: &str) -> String {
     format_line(Stream::Stderr, message, Stamp { now: whisp_base::clock::now(), text: None }.text())
 }

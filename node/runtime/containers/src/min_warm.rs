@@ -18,7 +18,6 @@ pub fn share(action: &FullyQualifiedName, count: usize, node: NodeId, nodes: &[N
 
 /// Identifies the containers that the nodes divide. Each node computes only its own share, so the shares add up only if
 /// all releases rank the nodes alike.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct ShareKey(StableHasher);
 
@@ -37,7 +36,6 @@ impl ShareKey {
 }
 
 /// [`share`] for containers that any `key` identifies. The remainder goes to the nodes' zones in turn.
-#[doc(hidden)]
 pub fn share_of<'z>(
     key: ShareKey,
     count: usize,
@@ -56,7 +54,6 @@ pub fn share_of<'z>(
 /// node, so a node's part of `min-warm` is within its part of `instances`. Equal nodes get the shares of [`share_of`].
 ///
 /// Source: the divisor methods in "Fair Representation" (Balinski and Young, 1982).
-#[doc(hidden)]
 pub fn share_by_room<'z>(
     key: ShareKey,
     count: usize,

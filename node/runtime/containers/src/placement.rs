@@ -28,7 +28,6 @@ const MAX_REFUSALS: u32 = 3;
 /// Approximate CPU time, on both nodes together, of forwarding one activation.
 const FORWARD_COST: Duration = Duration::from_millis(1);
 /// Number of forwarded activations that cost about as much as one cold start.
-#[doc(hidden)]
 pub const FORWARDS_PER_START: u32 = 64;
 /// Maximum factor by which competition for cores is assumed to stretch a run. Activations that wait for I/O do not
 /// compete, so their number alone must not make a long action brief.
@@ -36,7 +35,6 @@ const MAX_STRETCH: usize = 8;
 
 /// A peer's last reported load.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct PeerLoad<'a> {
     pub node: NodeId,
     pub load: &'a NodeLoad,
@@ -46,7 +44,6 @@ pub struct PeerLoad<'a> {
 
 /// A placement request.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct PlacementRequest {
     /// [`PoolId::hash32`](crate::spec::PoolId::hash32) of its containers.
     pub pool_hash: u32,
@@ -72,13 +69,11 @@ impl PlacementRequest {
 
 /// The run time below which an action is brief, on a node with `running` activations. Run times are measured by the
 /// clock, so they grow with the load. With a fixed limit, a busy node would forward brief actions and get busier.
-#[doc(hidden)]
 pub fn brief_limit(running: usize, cores: u16) -> Duration {
     FORWARD_COST * (running / usize::from(cores.max(1))).clamp(1, MAX_STRETCH) as u32
 }
 
 /// Adjusts `request` to what the action's actor knows. `None` if the activation stays whatever the peers offer.
-#[doc(hidden)]
 pub fn for_call(request: PlacementRequest, local: &LocalState) -> Option<PlacementRequest> {
     if request.is_brief && local.containers > 0 {
         // Even if memory is full, one of these is free sooner than a peer could answer.
@@ -90,14 +85,12 @@ pub fn for_call(request: PlacementRequest, local: &LocalState) -> Option<Placeme
 
 /// [`for_call`] for a request to an app. A peer's container serves light traffic. Once a node has forwarded as much as
 /// a start costs, it starts its own containers while it has memory.
-#[doc(hidden)]
 pub fn for_app_request(request: PlacementRequest, local: &LocalState) -> PlacementRequest {
     PlacementRequest { is_brief: local.containers > 0 || local.forwarded >= FORWARDS_PER_START, ..request }
 }
 
 /// Returns a peer that suits `request` better than this node, whose load is `own`. A draining node gets no work unless all
 /// are draining.
-#[doc(hidden)]
 pub fn better_peer<'a>(
     own: &NodeLoad,
     others: impl Iterator<Item = PeerLoad<'a>>,
@@ -126,13 +119,11 @@ pub fn better_peer<'a>(
 
 /// Whether queued work should leave the node with load `own`: only for an available container, unless the node is
 /// draining.
-#[doc(hidden)]
 pub fn has_vacancy<'a>(own: &NodeLoad, others: impl Iterator<Item = PeerLoad<'a>>, request: &PlacementRequest) -> bool {
     better_peer(own, others.filter(|other| own.draining || has_container(other.load, request)), request).is_some()
 }
 
 /// Whether a peer with `load` may start work at once that waits for `cause` here. Loads show only the memory directly.
-#[doc(hidden)]
 pub fn may_relieve(cause: WaitCause, load: &NodeLoad, request: &PlacementRequest) -> bool {
     match cause {
         WaitCause::Memory | WaitCause::Deadlock => true,

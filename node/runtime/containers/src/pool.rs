@@ -37,7 +37,6 @@ use whisp_admin_api::PoolReport;
 use whisp_base::fair_permits::FairSemaphore;
 use whisp_base::{background::loops, task::boxed, thread_safe::ThreadSafe};
 
-#[doc(hidden)]
 pub use self::{
     actor::{Actors, Initializer},
     lease::Lease,
@@ -258,7 +257,6 @@ impl Pools {
     }
 
     /// [`Self::slots`] for a version that was built with its own runtime.
-    #[doc(hidden)]
     pub fn slots_with_own_runtime(&self, kind: &str, concurrency: u32) -> usize {
         if concurrency > 1 && self.inner.backend.overlaps_with_own_runtime(kind) { concurrency as usize } else { 1 }
     }
@@ -274,25 +272,21 @@ impl Pools {
     }
 
     /// The queued accepted work for which no container has been requested. Loads omit it. The call is cheap.
-    #[doc(hidden)]
     pub fn unrequested(&self) -> usize {
         self.inner.counters.total(Total::Unrequested)
     }
 
     /// Returns false if nothing waits for admission. The call is cheap.
-    #[doc(hidden)]
     pub fn has_queue(&self) -> bool {
         self.inner.counters.is_contended.load(Relaxed)
     }
 
     /// Whether work waits in the pool `id`.
-    #[doc(hidden)]
     pub fn has_waiting(&self, id: &PoolId) -> bool {
         self.inner.actors.with_pool(id, |pool| !pool.lanes.is_empty()).unwrap_or(false)
     }
 
     /// Why the waiting work of `id` gets no container.
-    #[doc(hidden)]
     pub fn wait_cause(&self, id: &PoolId) -> Option<WaitCause> {
         self.inner.actors.with_pool(id, |pool| pool.cause()).flatten()
     }
@@ -313,7 +307,6 @@ impl Pools {
     }
 
     /// The load for placing work of `id`, which is the only pool that it may list as idle. `cores` is not set.
-    #[doc(hidden)]
     pub fn load_of(&self, id: &PoolId) -> NodeLoad {
         self.inner.actors.with_pool(id, |pool| pool.load()).unwrap_or_else(|| self.inner.counters.load())
     }
@@ -326,7 +319,6 @@ impl Pools {
 
     /// Brings [`Pools::published_load`] up to date for `id`. If a container `is_returning`, it already counts as idle
     /// unless a waiter may take it.
-    #[doc(hidden)]
     pub fn publish_pool(&self, id: &PoolId, is_returning: bool) {
         let has_idle = || self.inner.actors.with_pool(id, |pool| pool.idle_hash()).flatten().is_some();
         let is_idle = (is_returning && self.inner.counters.total(Total::Waiters) == 0) || has_idle();
@@ -344,19 +336,16 @@ impl Pools {
     }
 
     /// Visits every pool under the node-wide lock.
-    #[doc(hidden)]
     pub fn memory_report(&self) -> MemoryReport {
         self.inner.admission.lock().memory_report()
     }
 
     /// Why containers keep their scratch files in memory against the configuration. The call is cheap.
-    #[doc(hidden)]
     pub fn scratch_problem(&self) -> Option<String> {
         self.inner.backend.scratch_problem()
     }
 
     /// Says which limits of containers the backend cannot enforce, if there are any. The call is cheap.
-    #[doc(hidden)]
     pub fn unenforced_limits(&self) -> Option<String> {
         self.inner.backend.unenforced_limits()
     }

@@ -38,7 +38,6 @@ pub enum FetchError {
 
 impl FetchError {
     /// Whether the worker could not connect to the server. It reports only the text of its HTTP client.
-    #[doc(hidden)]
     pub fn is_connect_failure(&self) -> bool {
         matches!(self, Self::Failed(text) if text.contains("connect"))
     }

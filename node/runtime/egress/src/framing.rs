@@ -6,7 +6,6 @@ use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Reads and writes the frames of one protocol. Neither method is cancel safe.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Framing {
     max_bytes: usize,

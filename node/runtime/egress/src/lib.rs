@@ -16,7 +16,6 @@ mod fetch;
 mod framing;
 mod host;
 mod http;
-#[doc(hidden)]
 pub mod parameters;
 mod post;
 mod proxy;
@@ -24,15 +23,11 @@ mod runtime;
 mod worker;
 
 pub use fetch::{FETCH_COMMAND, FetchError, fetch_main};
-#[doc(hidden)]
 pub use framing::Framing;
 pub use host::{Egress, EgressConfig, EgressError, WorkerSpec};
-#[doc(hidden)]
 pub use http::retry_after;
 pub use http::{describe, http_client, install_crypto_provider};
-#[doc(hidden)]
 pub use post::{POST_COMMAND, post_main};
-#[doc(hidden)]
 pub use proxy::ProcessProxy;
 pub use runtime::run_worker;
 pub use worker::Worker;

@@ -22,7 +22,6 @@ const ASKED_TO_WAIT: &str = " and asked to wait ";
 
 impl FetchError {
     /// The delay that the server asked for when it refused a post.
-    #[doc(hidden)]
     pub fn retry_after(&self) -> Option<Duration> {
         let Self::Failed(text) = self else { return None };
         let seconds = text.split_once(ASKED_TO_WAIT)?.1.strip_suffix(" s")?;
@@ -32,7 +31,6 @@ impl FetchError {
 
 impl Egress {
     /// Succeeds if the server answers with 2xx within 10 s. No error contains the URL or the response, which may repeat it.
-    #[doc(hidden)]
     pub async fn post(&self, url: &Url, content_type: &str, body: &str) -> Result<(), FetchError> {
         self.exchange(POST_COMMAND, &format!("{url}\n{content_type}\n{body}"), 0).await.map(drop)
     }

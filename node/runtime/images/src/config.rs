@@ -24,14 +24,11 @@ pub struct RunConfig {
     /// Absolute.
     pub work_dir: String,
     pub user: String,
-    #[doc(hidden)]
     pub port: Option<ExposedPort>,
     /// Absolute. They are ordinary directories, which the node creates.
-    #[doc(hidden)]
     #[serde(default)]
     pub volumes: Vec<String>,
     /// The number of the signal that stops the process gracefully, if the image names one.
-    #[doc(hidden)]
     #[serde(default)]
     pub stop_signal: Option<i32>,
 }
@@ -57,7 +54,6 @@ struct Fields {
 }
 
 impl RunConfig {
-    #[doc(hidden)]
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let invalid = |error: serde_json::Error| format!("the image's configuration is invalid: {error}");
         let document: Document = serde_json::from_slice(bytes).map_err(invalid)?;

@@ -14,7 +14,6 @@
 //! | `uploaded.rs`, `uploaded/docker_archive.rs` | checks of an uploaded image; its form for a Docker engine |
 
 mod config;
-#[doc(hidden)]
 pub mod layers;
 mod manifest;
 mod pax;
@@ -22,12 +21,10 @@ mod port;
 mod reference;
 mod registry;
 pub mod unpack;
-#[doc(hidden)]
 pub mod uploaded;
 
 pub use config::RunConfig;
 pub use manifest::Manifest;
-#[doc(hidden)]
 pub use port::{ExposedPort, is_private_port};
 pub use reference::{Reference, ReferenceError, check_registry};
 pub use registry::{Access, Auth, PULL_COMMAND, PullError, Session, pull_main};

@@ -16,9 +16,7 @@
 mod destination;
 mod failure;
 mod input;
-#[doc(hidden)]
 pub mod listing;
-#[doc(hidden)]
 pub mod measure;
 mod tar_reader;
 mod zip_reader;
@@ -40,7 +38,6 @@ use self::{
 /// Exit code of `whisp unpack` for an archive that is corrupt, unsupported or too large.
 pub(crate) const EXIT_BAD_ARCHIVE: u8 = 1;
 /// Exit code of `whisp unpack` for a failure of the machine, such as a full disk. A retry may succeed.
-#[doc(hidden)]
 pub const EXIT_IO_ERROR: u8 = 3;
 
 /// What one archive may unpack to.
@@ -61,7 +58,6 @@ impl Default for Limits {
 }
 
 /// Gives a job the node's setting `containers.max_code_size`, in bytes.
-#[doc(hidden)]
 pub const MAX_BYTES_VARIABLE: &str = "WHISP_MAX_UNPACKED";
 
 impl Limits {
@@ -163,7 +159,6 @@ pub fn unpack(format: Format, archive: impl Read + Seek, folder: &Path, limits: 
 }
 
 /// Like [`unpack`], with more detailed errors. Only a zip needs `archive` to seek.
-#[doc(hidden)]
 pub fn extract(format: Format, archive: impl Read + Seek, folder: &Path, limits: Limits) -> Result<(), Failure> {
     let mut destination = Destination::open(folder, limits)?;
     let mut input = Input::new(archive);

@@ -43,7 +43,6 @@ use self::{
 };
 
 /// Marks the end of an activation's logs.
-#[doc(hidden)]
 pub const SENTINEL: &str = "XXX_THE_END_OF_A_WHISK_ACTIVATION_XXX";
 
 const NO_BINARY: &str = "The action failed to generate or locate a binary. See logs for details.";

@@ -19,7 +19,6 @@ mod files;
 mod inputs;
 mod large_output;
 pub mod launch_exec;
-#[doc(hidden)]
 pub mod legacy;
 mod output;
 mod proxy;
@@ -29,8 +28,6 @@ mod run;
 mod split;
 mod steps;
 
-#[doc(hidden)]
-#[doc(hidden)]
 pub use self::steps::NEXT_LINE;
 pub use self::{
     environment::{StepEnvironment, system_ca_bundle},

@@ -20,7 +20,6 @@ const OWN_STEPS: [(&str, &str); 2] = [
     ("$WHISP_LAUNCHERS/python_install.py", "the installation of Python packages"),
 ];
 /// The control sequence with which a step ends the last line of the previous one, if that has no line break.
-#[doc(hidden)]
 pub const NEXT_LINE: &str = "\x1b[E";
 /// Characters of a command that the output and an error show.
 const MAX_SHOWN: usize = 300;

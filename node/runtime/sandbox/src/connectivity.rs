@@ -44,17 +44,12 @@ pub struct NetworkOptions {
     /// Sandboxes use the host's network namespace, without any rules. For development only.
     pub host_network: bool,
     /// Default: that of the host's route to the internet, at most 1500.
-    #[doc(hidden)]
     pub mtu: Option<u32>,
-    #[doc(hidden)]
     pub access: Access,
-    #[doc(hidden)]
     pub proxy: Option<Arc<OutboundProxy>>,
     /// If pasta does not work on this host, sandboxes start without a network and the node warns. For development.
-    #[doc(hidden)]
     pub is_optional: bool,
     /// A root node starts with only its iptables chains, which a firewall reload removes for a while.
-    #[doc(hidden)]
     pub may_lack_nftables: bool,
 }
 

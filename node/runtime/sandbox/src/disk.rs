@@ -138,7 +138,6 @@ impl ScratchDisks {
     }
 
     /// Lets a container that finds no room take the reservation of an idle one. Only the first registration counts.
-    #[doc(hidden)]
     pub fn pause_idle_with(&self, pause_idle: PauseIdle) {
         self.space.pause_idle.get_or_init(|| pause_idle);
     }

@@ -62,7 +62,6 @@ impl ResourceGauges {
     }
 
     /// For a fork, the processes and threads of all forks, which share their limit. It reads a file for each thread.
-    #[doc(hidden)]
     pub fn shared_threads(&self) -> Option<Level> {
         let processes = self.sandbox_roots.as_ref()?.iter().copied().flat_map(descendants);
         Some(Level { used: processes.map(threads_of).sum(), limit: PIDS_LIMIT.into() })

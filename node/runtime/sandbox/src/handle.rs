@@ -133,14 +133,12 @@ impl Sandbox {
     }
 
     /// The source address of the container's connections to the host, if no other container shares it.
-    #[doc(hidden)]
     pub fn source_address(&self) -> Option<std::net::IpAddr> {
         let Some(Kind::Prepared(sandbox)) = &self.kind else { return None };
         sandbox.plug.address.map(Into::into)
     }
 
     /// The processes from which all others in the container descend, by their IDs on the host.
-    #[doc(hidden)]
     pub fn root_processes(&self) -> Vec<i32> {
         match &self.kind {
             Some(Kind::Prepared(sandbox)) => [sandbox.pid].into_iter().chain(self.joined).collect(),
@@ -155,7 +153,6 @@ impl Sandbox {
     }
 
     /// The default `TMPDIR`, as the container's processes see it.
-    #[doc(hidden)]
     pub fn temp_dir(&self) -> PathBuf {
         match &self.kind {
             Some(Kind::Plain(plain)) => plain.temporary(),
@@ -176,7 +173,6 @@ impl Sandbox {
     ///
     /// # Errors
     /// Without a sandbox, or if mounting fails.
-    #[doc(hidden)]
     pub async fn mount_folders(&mut self, folders: Vec<FolderMount>) -> Result<(), SandboxError> {
         self.mount(Content::Folders(folders), "mount the host's folders").await.map(drop)
     }
@@ -221,7 +217,6 @@ impl Sandbox {
     }
 
     /// As [`Sandbox::spawn`], with `options`.
-    #[doc(hidden)]
     pub async fn spawn_with(&mut self, mut payload: Payload, options: SpawnOptions) -> Result<(), SandboxError> {
         for (name, value) in self.variables() {
             if !payload.env.iter().any(|(other, _)| *other == name) {
@@ -259,13 +254,11 @@ impl Sandbox {
     }
 
     /// As [`Self::tcp_socket`], for IPv6.
-    #[doc(hidden)]
     pub async fn tcp_socket_v6(&self) -> Result<OwnedFd, SandboxError> {
         self.socket(Order::SocketV6).await
     }
 
     /// Starts a relay to the operator's proxy on the sandbox's loopback interface. `None` if there is no proxy.
-    #[doc(hidden)]
     #[whisp_base::task::boxed]
     pub async fn proxy_relay(&self) -> Result<Option<ProxyRelay>, SandboxError> {
         let Some(relays) = self.shared.network.proxy_relays.clone() else { return Ok(None) };
@@ -277,7 +270,6 @@ impl Sandbox {
     }
 
     /// Where the payload listens. Empty if the sandbox shares the host's network.
-    #[doc(hidden)]
     pub async fn listeners(&self) -> Vec<SocketAddr> {
         let pid = match &self.kind {
             Some(Kind::Prepared(sandbox)) if self.has_own_network() && self.is_alive() => sandbox.pid,
@@ -440,13 +432,11 @@ impl Sandbox {
     }
 
     /// Whether its loopback interface is its own instead of the host's.
-    #[doc(hidden)]
     pub fn has_own_network(&self) -> bool {
         matches!(self.kind, Some(Kind::Prepared(_))) && self.shared.network.inner_policy() != InnerPolicy::Host
     }
 
     /// The host's ID of the live process from which all others descend.
-    #[doc(hidden)]
     pub fn root_pid(&self) -> Option<i32> {
         let pid = match self.kind.as_ref()? {
             Kind::Prepared(sandbox) => sandbox.pid,
@@ -456,7 +446,6 @@ impl Sandbox {
     }
 
     /// Sends `signal` to the payload and to the processes that it leaves behind. Returns when all have exited.
-    #[doc(hidden)]
     pub async fn terminate(&self, signal: i32) {
         let Some(root) = self.root_pid() else { return };
         let Some(Kind::Prepared(sandbox)) = &self.kind else { return Termination::of_tree(root, signal).run().await };
@@ -471,7 +460,6 @@ impl Sandbox {
     }
 
     /// Sends SIGKILL to all processes.
-    #[doc(hidden)]
     pub fn kill(&self) {
         match &self.kind {
             Some(Kind::Prepared(sandbox)) => sandbox.kill(),
@@ -497,7 +485,6 @@ impl Sandbox {
     }
 
     /// Test support: simulates a node crash by closing the control socket without cleaning up.
-    #[doc(hidden)]
     pub fn abandon(mut self) {
         if let Some(Kind::Prepared(sandbox)) = self.kind.take() {
             sandbox.abandon();

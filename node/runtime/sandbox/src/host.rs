@@ -109,7 +109,6 @@ impl SandboxHost {
     ///
     /// # Errors
     /// As [`SandboxHost::start`].
-    #[doc(hidden)]
     pub async fn start_with_disks(
         config: SandboxConfig,
         network: NetworkOptions,
@@ -148,7 +147,6 @@ impl SandboxHost {
     }
 
     /// Whether the kernel enforces memory limits, which are otherwise polled.
-    #[doc(hidden)]
     pub fn limits_memory(&self) -> bool {
         self.shared.cgroups.limits_memory()
     }
@@ -172,13 +170,11 @@ impl SandboxHost {
     }
 
     /// `None` if containers are configured to keep their files in memory, or have no sandbox.
-    #[doc(hidden)]
     pub fn scratch_disks(&self) -> Option<Arc<ScratchDisks>> {
         self.shared.disks.clone()
     }
 
     /// Where containers keep their files, as a sentence for the operator. `None` without a sandbox.
-    #[doc(hidden)]
     pub fn scratch_space(&self) -> Option<String> {
         let in_memory = "each container's files count as its memory, and may take half of it";
         let text = match self.shared.disks.as_ref().map(|disks| (disks.size(), disks.obstacle())) {
@@ -225,7 +221,6 @@ impl SandboxHost {
     ///
     /// # Errors
     /// As [`SandboxHost::create`].
-    #[doc(hidden)]
     pub async fn create_with_scratch(&self, spec: SandboxSpec, size: ByteSize) -> Result<Sandbox, SandboxError> {
         if let Some(disks) = &self.shared.disks
             && let Some(reservation) = disks.reserve_for_job(size).await

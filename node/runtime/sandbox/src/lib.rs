@@ -83,50 +83,33 @@ mod sys;
 mod termination;
 mod watch;
 
-#[doc(hidden)]
 pub use access::Access;
-#[doc(hidden)]
 pub use cgroup::is_about_own_cgroup;
 pub use connectivity::NetworkOptions;
 pub use destination::Destination;
-#[doc(hidden)]
 pub use disk::{DiskOptions, ScratchDisks};
-#[doc(hidden)]
 pub use firewall::{BridgeFirewall, FirewallError};
-#[doc(hidden)]
 pub use gauges::{Level, ResourceGauges, ResourceLevels};
 pub use handle::Sandbox;
-#[doc(hidden)]
 pub use handle::{Fork, ForkHost, ForkPermit, ForkSockets, PayloadExit, Usage};
 pub use host::{SandboxHost, remove_cgroups};
-#[doc(hidden)]
 pub use identity::stored_token;
-#[doc(hidden)]
 pub use image::ImageAccount;
 pub use image::{ImageProcess, ImageStartError};
 pub use init::init_main;
-#[doc(hidden)]
 pub use listeners::listeners_of;
 pub use mounts::{CODE_DIR, CodeMount, Mounted, mount_main};
-#[doc(hidden)]
 pub use mounts::{FOLDERS_DIR, FolderMount};
-#[doc(hidden)]
 pub use network::mtu::{ETHERNET_MTU, uplink_mtu};
-#[doc(hidden)]
 pub use proxy::{HostPattern, OutboundProxy, ProxyRelay};
-#[doc(hidden)]
 pub use root::system_paths;
-#[doc(hidden)]
 pub use seccomp::docker_profile::docker_seccomp_profile;
-#[doc(hidden)]
 pub use spawn_options::{DirectCommand, SpawnOptions};
-#[doc(hidden)]
 pub use spec::open_file_limit;
 pub use spec::{
     Ipv4Subnet, Join, JoinSteps, NOFILE_LIMIT, PIDS_LIMIT, Payload, ReadOnlyPath, SandboxConfig, SandboxError,
     SandboxSpec, User, WORK_DIR,
 };
-#[doc(hidden)]
 pub use watch::descendants;
 
 /// The hidden subcommand of `whisp` that becomes a sandbox's PID 1: `main` calls [`init_main`] for it before anything else.

@@ -32,7 +32,6 @@ use serde_json::{Value, to_value};
 use self::{channel::Channel, index::Index};
 
 /// Entry point of `whisp toolchain-worker`.
-#[doc(hidden)]
 pub fn worker_main() -> ExitCode {
     // Sandboxes run as other users.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));

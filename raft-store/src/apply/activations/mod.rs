@@ -26,7 +26,6 @@ pub(crate) mod purge;
 mod records;
 mod refused_rules;
 
-#[doc(hidden)]
 pub use disputed::apply_disputed;
 pub use records::{HOUR_MS, hour_of};
 pub(crate) use records::{find_summary, short_summary, summary};
@@ -79,7 +78,6 @@ pub enum ShardChange {
 
 /// Ordered work that an op has unblocked and assigned, or a new item of a map. The shard's leader must notify the owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct UnblockedWork {
     pub id: ActivationId,
     pub owner: SessionId,

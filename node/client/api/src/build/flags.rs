@@ -50,7 +50,6 @@ impl BuildFlags {
 }
 
 /// The system programs in a value of [`super::PLAN_ANNOTATION`].
-#[doc(hidden)]
 pub fn programs_in(settings: Option<&Value>) -> Vec<String> {
     let specs = settings.and_then(|settings| settings["programs"].as_array());
     specs.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()

@@ -8,7 +8,6 @@ use crate::{DEFAULT_NAMESPACE, Error, Route};
 impl Client {
     /// # Errors
     /// If the host does not answer.
-    #[doc(hidden)]
     pub fn build_support(&self) -> Result<BuildSupport, Error> {
         let reply = self.send(Method::GET, &Route::new(["namespaces", DEFAULT_NAMESPACE, "builds"]), None)?;
         if matches!(reply.status, 400 | 404 | 405) {

@@ -10,7 +10,6 @@ impl Client {
     ///
     /// # Errors
     /// If the host does not answer.
-    #[doc(hidden)]
     pub fn builtin_feed_of(&self, trigger: &Name) -> Result<Option<Name>, Error> {
         if platform::is_wsk() {
             return Ok(None);

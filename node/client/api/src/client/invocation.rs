@@ -121,7 +121,6 @@ impl Invocation {
     pub(crate) const WEBHOOK_PATH: &'static str = "/api/v1/hooks/";
 
     /// Whether the webhook that a feed action has created, updated or read is signed, in words.
-    #[doc(hidden)]
     pub fn webhook_signature(&self) -> Option<String> {
         let result: serde_json::Value = serde_json::from_str(self.result()).ok()?;
         let config = result.get("config").unwrap_or(&result);

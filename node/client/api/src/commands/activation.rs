@@ -3,7 +3,6 @@
 mod active;
 mod cancel;
 pub(crate) mod delayed;
-#[doc(hidden)]
 pub mod delete;
 pub(crate) mod exception;
 pub(crate) mod fire;
@@ -13,7 +12,6 @@ pub(crate) mod record;
 mod retry;
 mod search;
 pub(crate) mod steps;
-#[doc(hidden)]
 pub mod time;
 
 use std::time::Duration;

@@ -12,7 +12,6 @@ mod window;
 use clap::builder::NonEmptyStringValueParser;
 
 pub use self::follower::Follower;
-#[doc(hidden)]
 pub use self::live::LiveLogs;
 use self::{
     line::{Format, Selection, Source, explain},
@@ -54,7 +53,6 @@ pub struct Arguments {
 
 /// The arguments of `app logs`.
 #[derive(Debug, clap::Args)]
-#[doc(hidden)]
 pub struct AppArguments {
     /// The app: [package/]name
     #[arg(value_parser = NonEmptyStringValueParser::new())]

@@ -8,21 +8,15 @@
 mod action;
 pub mod activation;
 pub mod api;
-#[doc(hidden)]
 pub mod context;
 mod dlq;
 mod entity;
-#[doc(hidden)]
 pub mod explain;
-#[doc(hidden)]
 pub mod key;
 mod listing;
-#[doc(hidden)]
 pub mod login;
 pub mod logs;
-#[doc(hidden)]
 pub mod lookup;
-#[doc(hidden)]
 pub mod map;
 mod namespace;
 mod package;
@@ -30,19 +24,14 @@ mod property;
 pub mod removal;
 pub mod reserved;
 mod rule;
-#[doc(hidden)]
 pub mod state;
-#[doc(hidden)]
 pub mod stats;
-#[doc(hidden)]
 pub mod suggest;
 mod summary;
-#[doc(hidden)]
 pub mod table;
 mod trigger;
 mod update;
 mod values;
-#[doc(hidden)]
 pub mod whoami;
 
 use crate::Error;

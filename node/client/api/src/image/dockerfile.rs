@@ -73,7 +73,6 @@ impl DockerBuild {
         Ok(Self { target: choice.target.clone().or(default_target), folder, choice, file, context, arguments })
     }
 
-    #[doc(hidden)]
     pub fn set_target(&mut self, target: String) {
         self.choice.target = Some(target.clone());
         self.target = Some(target);

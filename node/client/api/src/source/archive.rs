@@ -134,7 +134,6 @@ impl Archive {
     }
 
     /// Adds or replaces the file `name`.
-    #[doc(hidden)]
     pub fn add_text(&mut self, name: &str, text: String) -> Result<(), Error> {
         self.insert(name.to_owned(), Entry::Text(text))
     }
@@ -152,7 +151,6 @@ impl Archive {
     }
 
     /// Like [`Self::add`], but `select` chooses the entries of a folder.
-    #[doc(hidden)]
     pub fn add_selected(&mut self, path: &Path, name: &str, select: Selector<'_>) -> Result<(), Error> {
         let root = fs::canonicalize(path).map_err(|error| Error::unreadable(path, &error))?;
         let segments: Vec<&str> = name.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect();
@@ -179,7 +177,6 @@ impl Archive {
     }
 
     /// Exempts the files whose names match from the conversion of scripts.
-    #[doc(hidden)]
     pub fn keep_verbatim(&mut self, matches: impl Fn(&str) -> bool) {
         for (name, entry) in &mut self.entries {
             if let Entry::File(file) = entry {
@@ -189,7 +186,6 @@ impl Archive {
     }
 
     /// The links that Git had checked out as text files.
-    #[doc(hidden)]
     pub fn restored_links(&self) -> &[String] {
         &self.restored_links
     }
@@ -212,7 +208,6 @@ impl Archive {
     }
 
     /// The zip of all files, if it fits into one request.
-    #[doc(hidden)]
     pub fn undivided(&self) -> Result<Option<Vec<u8>>, Error> {
         let size = self.entries.values().try_fold(0, |sum, entry| entry.size().map(|size| size.saturating_add(sum)))?;
         if size > MAX_UNPACKED_BYTES {
@@ -326,7 +321,6 @@ fn link_text(path: &Path) -> Option<String> {
 }
 
 /// Whether a node may execute the file `name` of `folder`, which starts with `head`, once it is uploaded.
-#[doc(hidden)]
 pub fn is_executable(folder: &Path, name: &str, head: &[u8]) -> bool {
     is_program(name, head)
         || folder.join(name).metadata().is_ok_and(|metadata| platform::has_executable_bit(&metadata))

@@ -5,7 +5,6 @@ use std::{io, path::Path};
 use serde::{Deserialize, Serialize};
 
 /// The functions that clean up after a node. A program that supplies them must also have `whisp start`.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct LocalNode {
     pub read_state: ReadState,
@@ -14,7 +13,6 @@ pub struct LocalNode {
 }
 
 /// A line of the file that keeps the state between runs.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SavedKey {
@@ -25,5 +23,4 @@ pub struct SavedKey {
 }
 
 /// Visits the keys that the node with this data directory, which has ended, holds for a namespace.
-#[doc(hidden)]
 pub type ReadState = fn(&Path, &str, &mut dyn FnMut(SavedKey) -> io::Result<()>) -> io::Result<()>;

@@ -24,7 +24,6 @@ const MAX_JOINED_IN_MEMORY: u64 = 512 << 20;
 
 impl SharedBlobs {
     /// Like [`Self::store`], but sends from this node's disk. Otherwise a slow voter would keep many chunks in memory.
-    #[doc(hidden)]
     #[boxed]
     pub async fn store_chunk(&self, hash: ChunkHash, chunk: Bytes) -> Result<Option<Vec<NodeId>>, ShareError> {
         let size = chunk.len();
@@ -36,7 +35,6 @@ impl SharedBlobs {
     }
 
     /// Those of `chunks` that neither this node nor a reachable voter has. Checks lengths, and transfers no chunk.
-    #[doc(hidden)]
     #[boxed]
     pub async fn unavailable_chunks(&self, chunks: Vec<(ChunkHash, u64)>) -> Vec<ChunkHash> {
         let mut unavailable = Vec::new();
@@ -64,7 +62,6 @@ impl SharedBlobs {
     }
 
     /// Writes the verified content of `file` to `to`, on the blocking pool.
-    #[doc(hidden)]
     pub async fn copy_large<W: Write + Send + 'static>(&self, file: &LargeFile, mut to: W) -> Result<W, ShareError> {
         let chunks = Vec::from_iter(file.sized_chunks());
         for (hash, size) in chunks {
@@ -77,7 +74,6 @@ impl SharedBlobs {
     }
 
     /// The content of `file`, which concurrent readers share. Above a few megabytes, it is a mapped copy.
-    #[doc(hidden)]
     #[boxed]
     pub async fn read_large(&self, file: &LargeFile) -> Result<Bytes, ShareError> {
         self.local.snapshots().get_joined(file.id(), self.join(file)).await

@@ -84,12 +84,10 @@ pub struct RetentionGuard(Arc<()>);
 
 impl SharedBlobs {
     /// While the guard exists, this node removes blobs early only if its disk is low.
-    #[doc(hidden)]
     pub fn retain(&self) -> RetentionGuard {
         self.local.retention().clone()
     }
 
-    #[doc(hidden)]
     pub fn is_retained(&self) -> bool {
         Arc::strong_count(&self.local.retention().0) > 1
     }

@@ -421,7 +421,6 @@ impl Blobs {
 ///
 /// # Errors
 /// If it cannot be read.
-#[doc(hidden)]
 pub fn open_verified(path: &Path, sha256: &[u8; 32]) -> io::Result<Option<File>> {
     let mut file = File::open(path)?;
     let is_intact = hash_of_file(&mut file)? == *sha256;

@@ -82,13 +82,11 @@ impl Health {
 
 impl SharedBlobs {
     /// What the last repair left missing. `None` on a node that does not vote, since it need not keep any blob.
-    #[doc(hidden)]
     pub fn missing(&self) -> Option<Arc<MissingCode>> {
         self.cluster.as_ref().filter(|cluster| cluster.is_voter())?.health.missing()
     }
 
     /// Updates [`Self::missing`] by a repair that checks the files' sizes. Waits for at most a second.
-    #[doc(hidden)]
     #[boxed]
     pub async fn refresh_missing(&self) {
         let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.is_voter()) else { return };

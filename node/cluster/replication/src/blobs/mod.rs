@@ -15,12 +15,10 @@
 
 mod cache;
 mod chunks;
-#[doc(hidden)]
 pub mod early;
 mod fetch;
 pub mod files;
 mod missing;
-#[doc(hidden)]
 pub mod packages;
 mod repair;
 mod serve;
@@ -63,7 +61,6 @@ use self::{
     packages::PackageState,
     repair::Check,
 };
-#[doc(hidden)]
 pub use self::{missing::MissingCode, upload::MAX_COPY_AGE};
 pub use crate::blob_error::{NotGiven, ShareError};
 use crate::{
@@ -108,19 +105,16 @@ pub trait Catalog: Send + Sync {
     /// If the store cannot be read.
     fn named(&self) -> Result<NamedCode, EntityError>;
     /// The downloaded toolchains that actions reference. May wait for the disk.
-    #[doc(hidden)]
     fn toolchains(&self) -> Result<Vec<PinnedToolchain>, EntityError> {
         Ok(Vec::new())
     }
     /// Whether disk space is too low for new data.
     fn is_short(&self) -> bool;
     /// How much can be written before the disk is short.
-    #[doc(hidden)]
     fn spare_bytes(&self) -> u64 {
         if self.is_short() { 0 } else { u64::MAX }
     }
     /// The versions of actions that reference one of the blobs. May wait for the disk.
-    #[doc(hidden)]
     fn versions_using(&self, _blobs: &Hashes) -> Result<BTreeSet<String>, EntityError> {
         Ok(BTreeSet::new())
     }
@@ -254,7 +248,6 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// As for [`Self::store`].
-    #[doc(hidden)]
     #[boxed]
     pub async fn store_all(
         &self,
@@ -279,7 +272,6 @@ impl SharedBlobs {
     }
 
     /// Whether `blob` is here and not known to be damaged, or can be fetched.
-    #[doc(hidden)]
     #[boxed]
     pub async fn is_available(&self, blob: &CodeRef) -> bool {
         let (local, sha256) = (self.local.clone(), blob.sha256);

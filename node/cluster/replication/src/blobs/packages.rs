@@ -84,7 +84,6 @@ impl PackageReader {
 
 impl SharedBlobs {
     /// Only the first call sets the origin.
-    #[doc(hidden)]
     pub fn share_packages(&self, origin: Box<dyn PackageOrigin>) -> PackageReader {
         let Some(cluster) = &self.cluster else { return PackageReader(Weak::new()) };
         cluster.packages.origin.get_or_init(|| origin);
@@ -96,7 +95,6 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// If the store cannot be read.
-    #[doc(hidden)]
     #[boxed]
     pub async fn keep_toolchains(&self, toolchains: &[PinnedToolchain]) -> Result<bool, EntityError> {
         let Some(cluster) = &self.cluster else { return Ok(true) };
@@ -132,7 +130,6 @@ impl SharedBlobs {
     }
 
     /// What the last [`Self::keep_toolchains`] left missing.
-    #[doc(hidden)]
     pub fn missing_toolchains(&self) -> Option<MissingToolchains> {
         self.cluster.as_ref()?.packages.missing.lock().clone()
     }
@@ -141,7 +138,6 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// If neither a node nor the channel has it.
-    #[doc(hidden)]
     #[boxed]
     pub async fn open_package(&self, package: &CondaPackage) -> Result<File, ShareError> {
         let blob = blob_of(package)?;

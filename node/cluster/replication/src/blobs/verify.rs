@@ -20,7 +20,6 @@ impl SharedBlobs {
     ///
     /// # Errors
     /// Why the check did not finish `within` that time.
-    #[doc(hidden)]
     #[boxed]
     pub async fn verify_on(&self, node: NodeId, within: Duration) -> Result<usize, String> {
         let Some(cluster) = self.cluster.as_ref().filter(|cluster| cluster.voters().contains(&node)) else {

@@ -1,7 +1,6 @@
 //! Reads stored entities. Blob repair and collection use this to find the code that actions reference.
 
 mod error;
-#[doc(hidden)]
 pub mod references;
 
 use protocol::{

@@ -151,7 +151,6 @@ pub async fn enter_with<'a>(
 }
 
 /// Like [`enter_with`]. The flag says whether this node has just agreed with other new nodes to bootstrap the cluster.
-#[doc(hidden)]
 #[boxed]
 pub async fn enter_or_bootstrap<'a>(
     candidate: Candidate<'a>,

@@ -12,13 +12,11 @@ const CATALOG: &str = "whisk.system";
 impl Groups {
     /// The node that expects a member of its own cluster here, if this cluster [is unused](Self::is_unused). A cluster
     /// with data, such as a restored one, must keep serving whoever calls it. Cheap without such a caller.
-    #[doc(hidden)]
     pub fn displaced_cluster(&self) -> Option<ForeignCaller> {
         self.peers().foreign_caller().filter(|_| self.is_unused())
     }
 
     /// Whether no other node has ever joined this cluster, and no user has an entity in it. False on a disk error.
-    #[doc(hidden)]
     pub fn is_unused(&self) -> bool {
         if !self.node_table().is_ok_and(|table| table.value.0.len() == 1) {
             return false;

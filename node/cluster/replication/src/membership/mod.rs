@@ -13,29 +13,22 @@
 
 mod admission;
 pub mod bootstrap;
-#[doc(hidden)]
 pub mod compute;
 mod displaced;
 mod eviction;
-#[doc(hidden)]
 pub mod identity_check;
-#[doc(hidden)]
 pub mod profile;
 mod progress;
-#[doc(hidden)]
 pub mod reachability;
 pub mod reconciler;
 pub(crate) mod registry;
-#[doc(hidden)]
 pub mod removal;
 pub mod shard_placement;
 #[cfg(test)]
 mod simulation;
-#[doc(hidden)]
 pub mod stop_wait;
 mod survey;
 pub(crate) mod tokens;
-#[doc(hidden)]
 pub mod tolerance;
 pub(crate) mod unfit_leader;
 mod voters;

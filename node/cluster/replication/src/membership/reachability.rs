@@ -14,7 +14,6 @@ use crate::{
 };
 
 /// Which of a group's voters count towards its quorum.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
     pub group: GroupId,
@@ -39,7 +38,6 @@ impl Quorum {
 }
 
 /// The nodes that this node can reach; `None` stands for all.
-#[doc(hidden)]
 pub struct Reachable(pub(super) Option<BTreeSet<NodeId>>);
 
 impl Reachable {
@@ -66,7 +64,6 @@ fn weakest_quorum(group: GroupId, configs: &[Vec<NodeId>], counts: impl Fn(NodeI
 }
 
 /// The voters of each group, and their health.
-#[doc(hidden)]
 pub struct VoterLayout {
     /// A group has several sets of voters during a change.
     pub(super) groups: Vec<(GroupId, Vec<Vec<NodeId>>)>,
@@ -135,7 +132,6 @@ impl VoterLayout {
 impl Groups {
     /// The nodes that gossip lists as live or that have an open connection. Either suffices, because a firewall may
     /// block gossip, and not all nodes connect to each other. Includes every node before [`Groups::use_gossip`].
-    #[doc(hidden)]
     pub fn reachable(&self) -> Reachable {
         Reachable(self.gossip().map(|members: &Members| {
             let connected = self.peers().report().into_iter().filter(|peer| peer.connected.contains(&Lane::Control));
@@ -148,7 +144,6 @@ impl Groups {
     ///
     /// # Errors
     /// If the shard map cannot be read.
-    #[doc(hidden)]
     pub fn local_layout(&self) -> Result<VoterLayout, StoreError> {
         self.layout_of(&self.local_voters(), self.health())
     }

@@ -82,7 +82,6 @@ pub async fn run<P>(
 }
 
 /// Like [`run`], with an `evict_after` that can change.
-#[doc(hidden)]
 pub async fn run_with<P>(
     groups: Groups,
     evict_after: LiveSetting<Duration>,

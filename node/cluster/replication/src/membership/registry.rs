@@ -87,7 +87,6 @@ impl Groups {
     }
 
     /// The most memory that any member has had for containers. `None` if an earlier release founded the cluster.
-    #[doc(hidden)]
     pub fn largest_memory_mb(&self) -> Result<Option<u64>, TableError> {
         let stored = self.setting(LARGEST_MEMORY_SETTING).map_err(|error| TableError::Unreadable(error.to_string()))?;
         Ok(stored.map(|stored| stored.value))

@@ -44,7 +44,6 @@ const TOO_FEW: &str = "leaving needs three other running nodes that can take its
 
 impl Groups {
     /// Like [`Self::remove_node`], unless too few nodes answer or `review` refuses.
-    #[doc(hidden)]
     #[boxed]
     pub async fn request_removal<'a>(&self, node: NodeId, review: &'a Review<'a>) -> Result<Removal, TableError> {
         let health = Health::of(self).await?;

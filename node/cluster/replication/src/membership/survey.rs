@@ -90,7 +90,6 @@ impl Groups {
     }
 
     /// Like [`Self::local_layout`], with what the `reachable` nodes know now.
-    #[doc(hidden)]
     #[boxed]
     pub async fn surveyed_layout(&self, reachable: &Reachable) -> Result<VoterLayout, TableError> {
         Ok(self.settled_layout(reachable, STATUS_TIMEOUT).await?.1)

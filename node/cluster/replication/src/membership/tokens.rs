@@ -14,7 +14,6 @@ pub const UNFINISHED: &str = "a rotation of the cluster token is unfinished, so 
 
 impl Groups {
     /// The rotation in progress, as applied on this node.
-    #[doc(hidden)]
     pub fn token_rotation(&self) -> Result<Option<Setting<Rotation>>, StoreError> {
         self.setting(Rotation::SETTING)
     }

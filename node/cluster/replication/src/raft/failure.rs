@@ -25,7 +25,6 @@ impl Groups {
     }
 
     /// The first group that has failed, and the cause.
-    #[doc(hidden)]
     pub fn failure(&self) -> Option<String> {
         // A replica that is deleted leaves this map before it stops.
         let hosted = self.0.hosted.read();

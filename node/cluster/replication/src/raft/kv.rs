@@ -84,7 +84,6 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
-    #[doc(hidden)]
     #[boxed]
     pub async fn read_kv(&self, namespace: EntityName, reads: Vec<Read>) -> Result<Vec<Answer>, ProposeError> {
         self.ask(&ReadKvBatch { shard: self.shard_of(&namespace), namespace, reads }, PROPOSE_TIMEOUT).await
@@ -94,7 +93,6 @@ impl Groups {
     ///
     /// # Errors
     /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
-    #[doc(hidden)]
     #[boxed]
     pub async fn kv_sizes(&self, shard: ShardId) -> Result<Vec<(EntityName, Size)>, ProposeError> {
         self.ask(&GetKvSizes(shard), PROPOSE_TIMEOUT).await

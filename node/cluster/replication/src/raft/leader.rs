@@ -66,7 +66,6 @@ pub(crate) trait LeaderCall: PeerCall<Answer = Result<Self::Done, NotDone>> {
 
 impl Groups {
     /// The node that leads `shard`, as far as this node knows.
-    #[doc(hidden)]
     pub fn presumed_leader(&self, shard: protocol::ShardId) -> Option<NodeId> {
         match self.leader(GroupId::Shard(shard)) {
             Leader::Here(_) => Some(self.node()),

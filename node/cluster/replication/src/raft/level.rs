@@ -46,7 +46,6 @@ impl Groups {
     ///
     /// # Errors
     /// [`LevelTooLow`], whose text tells the user what to do.
-    #[doc(hidden)]
     pub fn require_level(&self, required: FeatureLevel, what_needs: &str) -> Result<(), LevelTooLow> {
         if self.has_level(required) {
             return Ok(());
@@ -55,7 +54,6 @@ impl Groups {
     }
 
     /// Whether the cluster has reached `level`. Reads the store only until it has.
-    #[doc(hidden)]
     pub fn has_level(&self, level: FeatureLevel) -> bool {
         self.0.feature_level.load(Ordering::Relaxed) >= level.0 || self.feature_level() >= level
     }

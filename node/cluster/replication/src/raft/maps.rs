@@ -14,7 +14,6 @@ use whisp_base::task::boxed;
 
 use super::{Groups, ProposeError};
 
-#[doc(hidden)]
 impl Groups {
     pub async fn map(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<Map>, ProposeError> {
         match self.query_maps(namespace, MapQuery::One(id)).await? {

@@ -32,7 +32,6 @@ pub mod backup_snapshots;
 pub mod consistency;
 mod counts;
 mod elections;
-#[doc(hidden)]
 pub mod end_signals;
 mod error;
 mod failure;
@@ -42,7 +41,6 @@ mod heartbeats;
 mod kv;
 pub(crate) mod latency;
 pub(crate) mod leader;
-#[doc(hidden)]
 pub mod leadership;
 pub(crate) mod level;
 mod maps;

@@ -42,7 +42,6 @@ impl Groups {
     }
 
     /// The roster as applied here. Cheap.
-    #[doc(hidden)]
     pub fn roster(&self) -> Arc<Roster> {
         let changes = Some(self.notifications().cluster_changes());
         let (cached_at, cached) = self.0.roster.read().clone();
@@ -62,7 +61,6 @@ impl Groups {
     }
 
     /// Changes after every setting of the cluster, which includes the roster and the feature level, and every session.
-    #[doc(hidden)]
     pub fn watch_cluster(&self) -> tokio::sync::watch::Receiver<u64> {
         self.notifications().of_cluster()
     }

@@ -70,7 +70,6 @@ pub type Outcome = Result<ShardReply, ProposeError>;
 type Written = openraft::raft::ClientWriteResult<TypeConfig>;
 
 /// Which of a proposer's queues an op joins.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
     /// A client or other work waits for the op.

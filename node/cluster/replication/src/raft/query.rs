@@ -28,7 +28,6 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Groups {
     /// The first notices of `namespace` that follow the number `after`.
-    #[doc(hidden)]
     #[boxed]
     pub async fn notices(&self, namespace: &EntityName, after: u64) -> Result<NoticePage, ProposeError> {
         match self.query(self.shard_of(namespace), Query::Notices { namespace: namespace.clone(), after }).await? {
@@ -39,7 +38,6 @@ impl Groups {
 
     /// The events that follow the number `after` in the change log of `feed`. Waits for one, but not for long. `None` if
     /// the feed has no change log.
-    #[doc(hidden)]
     #[boxed]
     pub async fn changes(
         &self,

@@ -143,14 +143,12 @@ impl Groups {
     }
 
     /// Like [`Self::propose_shard`], but waits for a slow leader. For a caller that would otherwise send `op` again.
-    #[doc(hidden)]
     #[boxed]
     pub async fn deliver_shard(&self, shard: ShardId, op: ShardOp) -> Result<ShardReply, ProposeError> {
         self.deliver_shard_as(shard, op, Priority::Awaited).await
     }
 
     /// Like [`Self::deliver_shard`], in the queue of `priority`.
-    #[doc(hidden)]
     #[boxed]
     pub async fn deliver_shard_as(
         &self,
@@ -208,7 +206,6 @@ impl Groups {
     }
 
     /// Like [`Self::submit_shard`], in the queue of `priority`.
-    #[doc(hidden)]
     pub fn submit_shard_as(
         &self,
         shard: ShardId,
@@ -223,7 +220,6 @@ impl Groups {
     }
 
     /// Proposes the records that were submitted to `shard` without waiting for more.
-    #[doc(hidden)]
     pub fn flush_shard(&self, shard: ShardId) {
         // Without a proposer, the submitters have got an error.
         if let Ok(proposer) = self.proposer(shard) {
@@ -256,7 +252,6 @@ impl Groups {
     }
 
     /// The id and attempt of ordered work that the end of `id` unblocks, if a local replica knows it without blocking.
-    #[doc(hidden)]
     pub fn ordered_successor(&self, shard: ShardId, id: ActivationId) -> Option<(ActivationId, u32)> {
         self.hosted(GroupId::Shard(shard))?;
         self.0.store.shard(shard).cached_successor(id)
@@ -328,7 +323,6 @@ impl Groups {
 
     /// Catches up with the purges that this node may have missed, before it commits what it has buffered. It gives up after a
     /// short time, because a shard must not depend on a leader of `meta`.
-    #[doc(hidden)]
     pub async fn learn_of_purges(&self) {
         const TIMEOUT: Duration = Duration::from_secs(2);
         if self.has_level(protocol::level::FeatureLevel::V7) {
@@ -337,7 +331,6 @@ impl Groups {
     }
 
     /// For how long this node has had no read lease. Unlike [`Self::fresh`], it causes no traffic.
-    #[doc(hidden)]
     pub fn isolated_for(&self) -> Duration {
         if self.reads().valid() { Duration::ZERO } else { self.cut_off_for() }
     }

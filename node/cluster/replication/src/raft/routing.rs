@@ -18,7 +18,6 @@ impl Groups {
 
     /// Whether the leader of `shard` would take back any work that this node took on, because their link is down
     /// and they have no detour.
-    #[doc(hidden)]
     pub fn is_cut_off_from(&self, shard: ShardId) -> bool {
         self.is_unhealthy()
             && matches!(self.leader(GroupId::Shard(shard)), Leader::There(leader) if self.health().is_cut_off(leader))

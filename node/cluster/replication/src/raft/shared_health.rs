@@ -61,13 +61,11 @@ impl Groups {
     }
 
     /// Cheap, and asks no other node.
-    #[doc(hidden)]
     pub fn health(&self) -> Arc<ClusterHealth> {
         self.0.health.at(boot_now())
     }
 
     /// Whether this node does not keep up with its groups, or lacks a link to a leader.
-    #[doc(hidden)]
     pub fn is_unhealthy(&self) -> bool {
         self.0.health.is_expired(boot_now())
             || self.gossip().is_some_and(|members| members.own_conditions().is_unhealthy)

@@ -31,7 +31,6 @@ const MAX_NAMESPACES: usize = 256;
 
 /// Looks up the backlog limit of a namespace. A due call waits while its namespace has that many unfinished
 /// activations.
-#[doc(hidden)]
 pub type BacklogLimit = Arc<dyn Fn(EntityName) -> BoxFuture<'static, u32> + Send + Sync>;
 
 /// Wakes the attempts and the delayed calls of `shard` when they are due. Runs on its leader, and never returns.

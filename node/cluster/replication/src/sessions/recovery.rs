@@ -26,7 +26,6 @@ use whisp_base::{
     task::boxed,
 };
 
-#[doc(hidden)]
 pub use super::backoff::BacklogLimit;
 pub use super::delivery::Inbox;
 use super::{
@@ -62,7 +61,6 @@ pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bo
 }
 
 /// Works like [`run`], but delayed calls wait while their namespace has `backlog_limit` unfinished activations.
-#[doc(hidden)]
 pub async fn run_with(
     groups: Groups,
     inbox: Inbox,

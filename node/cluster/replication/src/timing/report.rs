@@ -49,7 +49,6 @@ impl Groups {
     }
 
     /// Says which timers tolerate the slowest disk and link that this node has measured.
-    #[doc(hidden)]
     pub fn timer_advice(&self) -> String {
         let latency = &self.timers().latency;
         let fsyncs = latency.peers().into_iter().map(|peer| peer.fsync);

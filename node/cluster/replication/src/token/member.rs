@@ -30,7 +30,6 @@ static SYNCING: Mutex<()> = Mutex::new(());
 
 impl Groups {
     /// Starts serving the calls of a peer that rotates the token.
-    #[doc(hidden)]
     pub fn serve_token_rotation(&self) {
         let groups = self.clone();
         self.peers().serve(&Handle::current(), move |_, SyncToken { token }| {
@@ -61,7 +60,6 @@ impl Groups {
 
     /// Tells the operator of a starting node if members refuse its token. The node keeps trying, because such a
     /// refusal is not authenticated.
-    #[doc(hidden)]
     #[boxed]
     pub async fn report_refused_token(&self) -> Infallible {
         loop {
@@ -78,7 +76,6 @@ impl Groups {
     }
 
     /// Whether a member refuses this node's token, and none accepts it.
-    #[doc(hidden)]
     #[boxed]
     pub async fn is_token_refused(&self) -> bool {
         let table = self.node_table().map(|table| table.value).unwrap_or_default();

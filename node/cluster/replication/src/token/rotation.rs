@@ -67,7 +67,6 @@ impl RotateError {
 impl Groups {
     /// Starts or resumes a rotation to `wanted`, or else to a random token. With `force`, calls in flight that were
     /// made with the old token fail instead of delaying it. Safe to cancel and to run concurrently.
-    #[doc(hidden)]
     #[boxed]
     pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<RotationProgress, RotateError> {
         self.up_to_date(PROPOSE_TIMEOUT).await?;

@@ -4,7 +4,6 @@
 pub(super) const KEY: &str = "conditions.1";
 
 /// A node's report on itself. All are false for a node of an older release.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Conditions {
     pub is_drained: bool,

@@ -82,13 +82,11 @@ impl PeerKinds {
     }
 
     /// Whether `node` has said that it has less than `memory_mb` for containers.
-    #[doc(hidden)]
     pub fn is_smaller_than(&self, node: NodeId, memory_mb: u64) -> bool {
         self.live.get(&node).and_then(|kinds| kinds.memory_mb).is_some_and(|own| own < memory_mb)
     }
 
     /// Whether a peer that is live or may return has `memory_mb` for containers, and runs `kind` if that is given.
-    #[doc(hidden)]
     pub fn any_has_memory(&self, kind: Option<&str>, memory_mb: u64) -> bool {
         let mut all = self.live.values().chain(self.absent.values().map(|(kinds, _)| kinds));
         all.any(|kinds| kinds.memory_mb >= Some(memory_mb) && kind.is_none_or(|kind| kinds.contains(kind)))

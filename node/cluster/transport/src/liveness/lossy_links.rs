@@ -19,7 +19,6 @@ const KEY: &str = "lossy-links.1";
 /// Each link has its lower ID first.
 pub(super) type LossyLinks = BTreeSet<(NodeId, NodeId)>;
 
-#[doc(hidden)]
 impl Members {
     /// The links that lose packets although their ends have other links that work, each with its lower ID first.
     pub fn lossy_links(&self) -> BTreeSet<(NodeId, NodeId)> {

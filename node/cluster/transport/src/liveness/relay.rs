@@ -22,7 +22,6 @@ pub(super) struct GossipRelay {
     pub relayed: watch::Sender<BTreeMap<NodeId, GossipValues>>,
 }
 
-#[doc(hidden)]
 impl Members {
     /// Whether datagrams from `node` arrive, directly or through other nodes.
     pub fn is_gossiping(&self, node: NodeId) -> bool {

@@ -24,7 +24,6 @@ const DELIVERY_ID: u16 = 262;
 const TRANSFER_ALLOWANCE: Duration = Duration::from_secs(30);
 
 /// The ways around broken links.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Detours {
     /// Maps each peer to the node through which it is called.
@@ -71,7 +70,6 @@ impl PeerCall for DetouredCall {
 
 impl Peers {
     /// Replaces the detours.
-    #[doc(hidden)]
     pub fn set_detours(&self, detours: Detours) {
         *self.0.detours.write() = detours;
     }

@@ -13,7 +13,6 @@ const WINDOW: Duration = Duration::from_secs(2);
 const QUIET: Duration = Duration::from_secs(10);
 
 /// A node that has called repeatedly and was refused.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignCaller {
     pub address: IpAddr,

@@ -61,7 +61,6 @@ use self::{
     server::Handler,
     target::Target,
 };
-#[doc(hidden)]
 pub use self::{
     detour::Detours,
     foreign::ForeignCaller,
@@ -114,13 +113,11 @@ impl PeerError {
     }
 
     /// Whether the peer says that it does not accept this node's cluster token.
-    #[doc(hidden)]
     pub fn is_other_token(&self) -> bool {
         self.is_refusal_for(&Failure::OtherToken)
     }
 
     /// Whether the peer has refused with the error `cause`. The handshake carries only that error's text.
-    #[doc(hidden)]
     pub fn is_refusal_for(&self, cause: &dyn std::error::Error) -> bool {
         matches!(self, Self::Refused(why) if why.ends_with(&cause.to_string()))
     }
@@ -227,7 +224,6 @@ impl Peers {
     }
 
     /// Like [`Self::start`], for a node that may be in a rotation.
-    #[doc(hidden)]
     pub fn start_with(listener: TcpListener, keyring: Keyring, me: Introduction, runtimes: Runtimes) -> Self {
         let peers = Self::new(keyring, me, Some(runtimes.clone()));
         peers.serve_detours(&runtimes.others);
@@ -253,14 +249,12 @@ impl Peers {
     }
 
     /// The keys, for gossip to share.
-    #[doc(hidden)]
     pub fn keyring(&self) -> Keyring {
         self.0.keyring.clone()
     }
 
     /// Replaces the tokens of the keyring. Further calls use `primary`, calls in flight with `secondary` complete, and
     /// connections with any other token are closed.
-    #[doc(hidden)]
     pub fn set_tokens(&self, primary: &str, secondary: Option<&str>) {
         let mut draining = self.0.draining.lock();
         self.0.keyring.set(primary, secondary);
@@ -271,7 +265,6 @@ impl Peers {
     }
 
     /// The number of outbound calls that dropping the secondary token would fail.
-    #[doc(hidden)]
     pub fn calls_with_old_token(&self) -> usize {
         self.0.draining.lock().iter().map(|calls| calls.in_flight()).sum()
     }
@@ -303,7 +296,6 @@ impl Peers {
     }
 
     /// Stops calling and reporting `node`, which has left but may rejoin.
-    #[doc(hidden)]
     pub fn release(&self, node: NodeId) {
         let former = self.0.directory.write().release(node);
         if let Some(former) = former {
@@ -361,7 +353,6 @@ impl Peers {
 
     /// Like [`Self::call`], for one part of a long transfer. A connection queues only two such calls at once, so they
     /// cannot starve other calls. `queued` is notified when this one is queued, and the next part may follow.
-    #[doc(hidden)]
     pub async fn call_paced<C: PeerCall>(
         &self,
         node: NodeId,
@@ -373,7 +364,6 @@ impl Peers {
     }
 
     /// Like [`Self::call`], but on the bulk lane, and for as long as the request or the response keeps moving.
-    #[doc(hidden)]
     pub async fn transfer<C: PeerCall>(
         &self,
         node: NodeId,
@@ -398,7 +388,6 @@ impl Peers {
     }
 
     /// Like [`Self::call`], on a new connection to `address`, where `node` must answer. That may be this node's own id.
-    #[doc(hidden)]
     pub async fn call_at<C: PeerCall>(
         &self,
         node: NodeId,
@@ -413,7 +402,6 @@ impl Peers {
     }
 
     /// A node of another cluster that takes this node for one of its members.
-    #[doc(hidden)]
     pub fn foreign_caller(&self) -> Option<ForeignCaller> {
         self.0.foreign_calls.lock().caller(std::time::Instant::now())
     }

@@ -256,7 +256,6 @@ metrics! {
 }
 
 /// The metrics that name functions. A namespace's scrape has only these, and a node's has them only on request.
-#[doc(hidden)]
 pub mod functions {
     use super::{Kind, Metric};
 

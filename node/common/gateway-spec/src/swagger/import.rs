@@ -12,7 +12,6 @@ const MAX_DEPTH: usize = 120;
 ///
 /// # Errors
 /// The text for the document's author.
-#[doc(hidden)]
 pub fn normalize(document: Value) -> Result<Value, String> {
     let mut swagger = if document["openapi"].is_null() { document } else { openapi::convert(&document)? };
     if depth(&swagger) > MAX_DEPTH {

@@ -41,7 +41,6 @@ pub fn first_error(lines: &[String]) -> Option<&str> {
 }
 
 /// Whether a build's output says that Maven could not download something, which no other release of Java would change.
-#[doc(hidden)]
 pub fn reports_failed_download(lines: &[String]) -> bool {
     let failure = pattern!(r"^error: the build cannot download |\[ERROR\] .*(Could not transfer|No plugin found) ");
     lines.iter().any(|line| failure.is_match(line.trim()))

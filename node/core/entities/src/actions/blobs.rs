@@ -103,7 +103,6 @@ impl Entities {
     }
 
     /// The zip of `layer`, from this node or a peer.
-    #[doc(hidden)]
     pub async fn layer(&self, layer: &DependencyLayer) -> Result<Bytes, EntityError> {
         match layer.chunked() {
             Some(file) => Ok(self.0.blobs.read_large(&file).await?),
@@ -112,7 +111,6 @@ impl Entities {
     }
 
     /// Whether a new version can rely on `layer`. Cheap on a voter.
-    #[doc(hidden)]
     pub async fn has_layer(&self, layer: &DependencyLayer) -> bool {
         if let Some(file) = layer.chunked() {
             let chunks = file.sized_chunks().collect();

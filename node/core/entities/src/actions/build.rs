@@ -47,7 +47,6 @@ impl Entities {
     ///
     /// # Errors
     /// Those of [`Self::code`].
-    #[doc(hidden)]
     pub async fn source(&self, action: &ResolvedAction) -> Result<Option<Bytes>, EntityError> {
         let code = self.code(action).await?;
         Ok(code.map(|code| source_of(&action.action, &code)))
@@ -56,7 +55,6 @@ impl Entities {
 
 impl ActionWithCode {
     /// With the source in place of a built action's output.
-    #[doc(hidden)]
     #[must_use]
     pub fn as_sent(&self) -> Self {
         let code = self.code.as_ref().map(|code| source_of(&self.action, code));

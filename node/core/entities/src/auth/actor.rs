@@ -7,7 +7,6 @@ use super::{Authenticator, Person};
 
 impl Authenticator {
     /// The actor of a `request` that the verified `caller` sent `from` an address.
-    #[doc(hidden)]
     pub fn actor(&self, caller: &Identity, from: String, request: String) -> Actor {
         let key = self.directory().named_key(&caller.uuid);
         let person = key.as_ref().and_then(|key| key.stored.person.as_ref());

@@ -25,7 +25,6 @@ const MAX_NAME: usize = 60;
 const MAX_TOKENS: usize = 256;
 const MAX_LIFETIME: Duration = Duration::from_secs(3650 * 86_400);
 
-#[doc(hidden)]
 pub struct AdminTokens {
     groups: Groups,
     key: DataKey,
@@ -44,7 +43,6 @@ impl Document for StoredToken {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum AdminTokenError {
     // The name is not quoted: it may be a token that was pasted in its place.
     #[error("a token's name must be 1 to {MAX_NAME} letters, digits, `-`, `_` or `@`")]

@@ -51,20 +51,17 @@ impl<T> Deref for AdmittedInput<T> {
 
 impl Authenticator {
     /// Admits the body of a request. One that is no JSON object stays as it is, for the next step to refuse.
-    #[doc(hidden)]
     pub fn admit_text<'a>(&self, input: &'a str) -> AdmittedInput<Cow<'a, str>> {
         let replaced = self.with_key_for_actions(input);
         AdmittedInput(replaced.map_or(input.into(), |replaced| replaced.as_str().to_owned().into()))
     }
 
-    #[doc(hidden)]
     pub fn admit_json(&self, input: RawJson) -> AdmittedInput<RawJson> {
         AdmittedInput(self.with_key_for_actions(input.as_str()).unwrap_or(input))
     }
 
     /// Whether the value of an `Authorization` header has a key of this platform, which no user's code may get. The key
     /// counts under any scheme or none, as text or in base64, although only `Basic` authenticates a caller.
-    #[doc(hidden)]
     pub fn has_key(&self, header: &[u8]) -> bool {
         let token = header.trim_ascii().rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
         let decoded = decode(token).map(|(uuid, key)| format!("{uuid}:{key}"));

@@ -86,7 +86,6 @@ impl std::fmt::Display for AuthError {
 impl std::error::Error for AuthError {}
 
 /// Why a key is not admitted.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -122,7 +121,6 @@ impl Authenticator {
     ///
     /// A correct key is accepted whatever has failed before: any lockout would let one client deny service to others at
     /// its address. The length of keys is what prevents guessing.
-    #[doc(hidden)]
     pub fn admit(
         &self,
         header: Option<&[u8]>,
@@ -137,7 +135,6 @@ impl Authenticator {
     }
 
     /// The holder of `uuid:key`. A failure does not count as a failed login.
-    #[doc(hidden)]
     pub fn verify(&self, uuid: &str, key: &str, now_ms: u64) -> Result<Caller, Refusal> {
         let credential = self.directory.credential(uuid).map_err(|_| AuthError::Unavailable)?;
         let expected = credential.as_ref().map_or(&self.decoy, |credential| &credential.mac);
@@ -164,7 +161,6 @@ impl Authenticator {
     }
 
     /// [`Self::verify`] for a key in an argument, which has the form `uuid:key`.
-    #[doc(hidden)]
     pub fn holder_of(&self, credentials: &str, now_ms: u64) -> Option<Caller> {
         let (uuid, key) = credentials.split_once(':')?;
         self.verify(uuid, key, now_ms).ok()
@@ -177,7 +173,6 @@ impl Authenticator {
 
     /// The caller of a web action, if the header holds a valid key. Credentials that cannot be a key may be meant for
     /// the action itself, so they do not count as failed logins.
-    #[doc(hidden)]
     pub fn recognize(&self, header: &[u8], source: impl FnOnce() -> IpAddr, now_ms: u64) -> Option<Caller> {
         let (_, key) = decode(basic(header)?)?;
         if key.chars().count() != KEY_LENGTH {
@@ -191,7 +186,6 @@ impl Authenticator {
     ///
     /// # Errors
     /// [`AuthError::Unavailable`]
-    #[doc(hidden)]
     pub fn owner(&self, namespace: &EntityName) -> Result<Option<Arc<Identity>>, AuthError> {
         self.directory.owner(namespace).map_err(|_| AuthError::Unavailable)
     }
@@ -200,7 +194,6 @@ impl Authenticator {
         Arc::clone(&self.directory)
     }
 
-    #[doc(hidden)]
     pub fn data_key(&self) -> &DataKey {
         &self.key
     }
@@ -216,7 +209,6 @@ impl Authenticator {
     }
 
     /// `uuid:key` of a user's own key.
-    #[doc(hidden)]
     pub fn own_credentials_of(&self, uuid: &str) -> Option<String> {
         self.unsealed(uuid, &self.directory.credential(uuid).ok().flatten()?)
     }

@@ -38,7 +38,6 @@ impl Users {
     ///
     /// # Errors
     /// If the subject does not exist, or there is no quorum.
-    #[doc(hidden)]
     #[boxed]
     pub async fn departure_warnings(
         &self,

@@ -14,7 +14,6 @@ const MAX_ADDRESSES: usize = 4096;
 
 /// Counts failures per wall-clock minute, in bounded memory. Only failed logins consult it, so it cannot lock out a
 /// correct key.
-#[doc(hidden)]
 pub struct FailedLogins {
     /// Per minute; 0 disables the limit.
     limit: u32,
@@ -22,7 +21,6 @@ pub struct FailedLogins {
 }
 
 /// Counts events per source address and wall-clock minute, in bounded memory.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct AddressCounts(Mutex<HashMap<IpAddr, Count>>);
 

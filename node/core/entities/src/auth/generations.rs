@@ -46,7 +46,6 @@ impl Generations {
 }
 
 impl Authenticator {
-    #[doc(hidden)]
     pub fn generations(&self) -> Generations {
         Generations(self.shared_directory())
     }

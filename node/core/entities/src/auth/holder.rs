@@ -14,7 +14,6 @@ use super::{
 const UUID_LENGTH: usize = 36;
 
 /// A key that was valid when it was looked up.
-#[doc(hidden)]
 pub struct KeyHolder {
     credential: Credential,
     /// Below that of `credential`, if the key for actions was used.
@@ -53,7 +52,6 @@ impl KeyHolder {
 
 impl Authenticator {
     /// The holder of the key `uuid`, unless that is revoked, blocked or expired. This verifies no secret.
-    #[doc(hidden)]
     pub fn holder(&self, uuid: &str, now_ms: u64) -> Option<KeyHolder> {
         let credential = self.directory().credential(uuid).ok()??;
         if let Kind::Named { key, .. } = &credential.kind {
@@ -66,7 +64,6 @@ impl Authenticator {
     }
 
     /// Like [`Self::admit`], for the two parts of a key.
-    #[doc(hidden)]
     pub fn admit_holder(
         &self,
         (uuid, secret): (&str, &str),
@@ -83,14 +80,12 @@ impl Authenticator {
     }
 
     /// Whether the key of `holder` is still valid, with the same secret.
-    #[doc(hidden)]
     pub fn is_current(&self, holder: &KeyHolder, now_ms: u64) -> bool {
         let current = self.holder(&holder.credential.identity.uuid, now_ms);
         current.is_some_and(|it| it.credential.mac == holder.credential.mac && it.namespace() == holder.namespace())
     }
 
     /// The uuid and secret in an `Authorization` header, if they have the form of a key.
-    #[doc(hidden)]
     pub fn key_in(header: &[u8]) -> Option<(String, String)> {
         let (uuid, secret) = decode(basic(header)?)?;
         (uuid.len() == UUID_LENGTH && secret.chars().count() == KEY_LENGTH).then_some((uuid, secret))

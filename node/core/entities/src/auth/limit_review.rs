@@ -20,7 +20,6 @@ use crate::check_action_limits;
 const MAX_NAMED_ACTIONS: usize = 10;
 
 /// The change is already stored, so a failed review is a warning too.
-#[doc(hidden)]
 pub struct LimitReview<'a> {
     pub users: &'a Users,
     pub namespace: &'a str,

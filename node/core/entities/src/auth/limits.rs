@@ -73,7 +73,6 @@ impl Users {
     }
 
     /// Whether system-wide rates, and rates stored before throttling existed, are enforced too.
-    #[doc(hidden)]
     pub async fn enforces_all_rates(&self) -> Result<bool, UserError> {
         let stored = self.stored(&MetaKey::Setting(throttle::SETTING.to_owned())).await?;
         stored.map_or(Ok(false), |stored| read("throttling setting", &stored.value))
@@ -83,7 +82,6 @@ impl Users {
     ///
     /// # Errors
     /// [`UserError::BadLimits`] if the cluster's feature level is too low.
-    #[doc(hidden)]
     pub async fn enforce_all_rates(&self, on: bool) -> Result<(), UserError> {
         self.change(async || {
             // This node may not have applied the finalization yet.

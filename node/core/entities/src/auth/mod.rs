@@ -30,7 +30,6 @@ mod users;
 pub use whisp_admin_api::{Credentials, CredentialsError, IdentityEntry, LimitsUpdate, NamespaceCredentials, NewUser};
 pub use whisp_cluster::data_key::{DataKey, DataKeyError};
 
-#[doc(hidden)]
 pub use self::{
     admin_tokens::{AdminTokenError, AdminTokens},
     admitted::{AUTH_KEY, AdmittedInput, keys_in_forms, passed_keys},

@@ -19,7 +19,6 @@ use super::{UserError, Users, users::read};
 impl Users {
     /// A condition that holds while a subject other than `except` keeps `namespace`; `None` if there is no such
     /// subject. Blocked subjects count.
-    #[doc(hidden)]
     pub async fn has_user(&self, namespace: &EntityName, except: Option<&str>) -> Result<Option<Condition>, UserError> {
         let (namespace, except) = (namespace.clone(), except.map(str::to_owned));
         self.blocking(move |reader| {

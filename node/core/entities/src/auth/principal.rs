@@ -10,7 +10,6 @@ use super::{Authenticator, Role};
 
 const NAMESPACE_PREFIX: &str = "namespace:";
 
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal {
     Key,
@@ -21,7 +20,6 @@ pub enum Principal {
 }
 
 /// Whether work may run a feed action, which is a deployer's operation.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FeedAccess {
     Granted,
@@ -39,14 +37,12 @@ impl Principal {
 
 impl Authenticator {
     /// The caller of work that belongs to the namespace of `user`. Its records name `user`. Needs feature level 4.
-    #[doc(hidden)]
     pub fn namespace_identity(&self, user: &Identity) -> Identity {
         let uuid = format!("{NAMESPACE_PREFIX}{}", self.directory().generation(&user.namespace));
         Identity { subject: user.subject.clone(), namespace: user.namespace.clone(), uuid }
     }
 
     /// The value of `__OW_API_KEY` for `work`; see [`Self::credentials_of`].
-    #[doc(hidden)]
     pub fn api_key_for(&self, work: &AcceptedWork) -> Option<String> {
         let directory = self.directory();
         match Principal::of(&work.key_uuid) {
@@ -58,7 +54,6 @@ impl Authenticator {
         }
     }
 
-    #[doc(hidden)]
     pub fn feed_access(&self, work: &AcceptedWork) -> FeedAccess {
         let directory = self.directory();
         if !directory.is_shared(&work.namespace) {

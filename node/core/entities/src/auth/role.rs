@@ -3,18 +3,15 @@
 use std::sync::Arc;
 
 use protocol::identity::Identity;
-#[doc(hidden)]
 pub use whisp_public_api::Role;
 
 /// The holder of a verified key.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Caller {
     pub identity: Arc<Identity>,
     pub access: Access,
 }
 
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Access {
     pub role: Role,

@@ -31,13 +31,11 @@ const MAX_LIFETIME_MS: u64 = 3650 * 86_400_000;
 /// Maximum attempts of a conflicting write.
 const ATTEMPTS: u32 = 16;
 
-#[doc(hidden)]
 pub struct RoleKeys {
     users: Users,
     authenticator: Arc<Authenticator>,
 }
 
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct CreatedKey {
     pub info: KeyInfo,
@@ -46,7 +44,6 @@ pub struct CreatedKey {
     pub begins_sharing: bool,
 }
 
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     // The name is not quoted: it may be a key that was pasted in its place.

@@ -6,7 +6,6 @@ use whisp_base::task;
 use super::Authenticator;
 use crate::EntityError;
 
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Active,
@@ -23,7 +22,6 @@ impl Authenticator {
     ///
     /// # Errors
     /// If the users cannot be read.
-    #[doc(hidden)]
     pub async fn standing(&self, work: &AcceptedWork, invoked_ms: u64) -> Result<Standing, EntityError> {
         let (directory, internal) = (self.directory(), |cause: String| EntityError::Internal(cause));
         if let Some(standing) = directory.standing(work).map_err(|error| internal(error.to_string()))? {

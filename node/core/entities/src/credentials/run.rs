@@ -18,7 +18,6 @@ impl Entities {
     ///
     /// # Errors
     /// If the arguments redirect a credential, or one cannot be read.
-    #[doc(hidden)]
     pub async fn with_credentials<'a>(
         &self,
         action: &ResolvedAction,

@@ -27,7 +27,6 @@ pub(super) const MAX_ORPHANS: usize = 20;
 
 impl Entities {
     /// Applies `event` to the rollout of `name`, unless that has changed since it was `observed`.
-    #[doc(hidden)]
     pub async fn advance_rollout(
         &self,
         name: &FullyQualifiedName,
@@ -39,7 +38,6 @@ impl Entities {
 
     /// # Errors
     /// 409 if the app has no unfinished rollout.
-    #[doc(hidden)]
     pub async fn cancel_rollout(&self, name: FullyQualifiedName) -> Result<Rollout, EntityError> {
         self.check_rollouts_level()?;
         let rollout = self.apply_event(name, None, Event::Cancelled(super::CANCELLED.to_owned())).await?;

@@ -122,7 +122,6 @@ impl Entities {
 
     /// Starts a rollout for the `candidate` of `name`, if a plain `PUT` stored it and it has a release command. The
     /// client of release 0.3.0 deploys in these two steps, and its code must not go live without its migrations.
-    #[doc(hidden)]
     pub async fn release_candidate(
         &self,
         name: FullyQualifiedName,

@@ -28,7 +28,6 @@ impl Entities {
     ///
     /// # Errors
     /// 400 if the version could not run; 409 during another rollout, or during a canary unless it is a rollback.
-    #[doc(hidden)]
     pub async fn change_app(
         &self,
         name: FullyQualifiedName,

@@ -47,7 +47,6 @@ impl ResolvedAction {
     /// Checks that an activation whose payload sets the variables `from_payload` can run.
     ///
     /// A caller who can set a variable such as `HTTPS_PROXY` could have the secrets sent to it, so none is accepted.
-    #[doc(hidden)]
     pub fn check_secrets(&self, from_payload: &[(String, String)]) -> Result<(), String> {
         let Some(secrets) = &self.secrets else { return Ok(()) };
         secrets.variables.as_ref().map_err(String::clone)?;
@@ -58,7 +57,6 @@ impl ResolvedAction {
     }
 
     /// Adds the secrets to `env`, in place of variables of the same name.
-    #[doc(hidden)]
     pub fn add_secrets(&self, env: &mut Vec<(String, String)>) -> Result<(), String> {
         let Some(secrets) = &self.secrets else { return Ok(()) };
         let variables = secrets.variables.as_ref().map_err(String::clone)?;
@@ -68,13 +66,11 @@ impl ResolvedAction {
     }
 
     /// The mask for a container of this action that also holds `tokens`.
-    #[doc(hidden)]
     pub fn log_mask(&self, tokens: &[&str]) -> LogMask {
         LogMask::new(self.secrets.as_ref().map(|secrets| Arc::clone(&secrets.patterns)), tokens)
     }
 
     /// Masks an app's last output, which a peer of release 0.3.0 sends unmasked.
-    #[doc(hidden)]
     pub fn mask_lines(&self, lines: Vec<String>) -> Vec<String> {
         let mask = self.log_mask(&[]);
         lines.iter().map(|line| mask.apply(line)).collect()

@@ -9,7 +9,6 @@ use whisp_base::task::boxed;
 use super::{ActionSecrets, MAX_SECRETS, SecretName, binding::named_by, check_value};
 use crate::{Entities, EntityError, resolved::ResolvedAction};
 
-#[doc(hidden)]
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ProposedVariables {
     /// Values by name.

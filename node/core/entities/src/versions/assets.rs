@@ -20,7 +20,6 @@ const MAX_RETIRED: usize = 10;
 
 /// The archive of one version of an app.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct AssetSource {
     pub revision: Revision,
     pub sha256: [u8; 32],
@@ -46,7 +45,6 @@ impl AssetSource {
 impl ResolvedAction {
     /// Where to look for a hashed asset that this version lacks: the other side of a canary, and then the replaced
     /// versions, newest first.
-    #[doc(hidden)]
     pub fn asset_sources(&self, now_ms: u64) -> impl Iterator<Item = &AssetSource> {
         self.asset_sources.iter().filter(move |source| source.retired_ms.is_none_or(|at| is_retained(at, now_ms)))
     }

@@ -29,7 +29,6 @@ use crate::{
 
 /// The percentage of invocations that run a canary's candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Weight(u8);
 
 impl Weight {
@@ -56,13 +55,11 @@ fn canary_status(versions: &Versions) -> Result<CanaryStatus, EntityError> {
 }
 
 impl Entities {
-    #[doc(hidden)]
     pub async fn canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
         self.read_versions(name, |_, versions| canary_status(&versions)).await
     }
 
     /// Starts a canary or changes it. `stable` defaults to the version that was in service before the current one.
-    #[doc(hidden)]
     pub async fn set_canary(
         &self,
         name: FullyQualifiedName,
@@ -107,7 +104,6 @@ impl Entities {
     }
 
     /// Sends all invocations to the candidate. Returns the canary as it was.
-    #[doc(hidden)]
     pub async fn promote_canary(&self, name: FullyQualifiedName) -> Result<CanaryStatus, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, mut versions| {
             let status = canary_status(&versions)?;
@@ -121,7 +117,6 @@ impl Entities {
 
     /// Rolls back to the stable version. Like a promotion, it works on a short disk: the stable version cannot be
     /// deleted until the canary ends.
-    #[doc(hidden)]
     pub async fn abort_canary(&self, name: FullyQualifiedName) -> Result<RolledBack, EntityError> {
         self.write_versions(name, DiskUse::Shrinks, |entities, versions| {
             entities.plan_abort(

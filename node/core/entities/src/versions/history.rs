@@ -34,7 +34,6 @@ fn summarize(id: VersionId, action: &Action, weight: u8, log: &RolloutLog) -> Ve
 
 impl Entities {
     /// The current version of `name`, then the earlier ones, the most recently in service first.
-    #[doc(hidden)]
     pub async fn versions(&self, name: FullyQualifiedName) -> Result<Vec<VersionSummary>, EntityError> {
         self.read_versions(name, |entities, versions| {
             let (name, history) = (versions.current.fqn(), &versions.edit.history);
@@ -55,7 +54,6 @@ impl Entities {
     }
 
     /// The last versions of the app `name` that failed, newest first. Only their rollouts are kept.
-    #[doc(hidden)]
     pub async fn failed_versions(&self, name: FullyQualifiedName) -> Result<Vec<FailedVersion>, EntityError> {
         let summary = |it: &Rollout| FailedVersion {
             version: it.version.to_string(),
@@ -71,7 +69,6 @@ impl Entities {
 
     /// Deletes one earlier version of `name`, or all of them, and returns their number. Unlike an update, it also takes
     /// them from the calls that wait for them, because their owner must be able to withdraw a version.
-    #[doc(hidden)]
     pub async fn delete_versions(
         &self,
         name: FullyQualifiedName,

@@ -38,10 +38,8 @@ use crate::{
 };
 
 /// The record annotation that names an activation's side of a canary: `candidate` or `stable`.
-#[doc(hidden)]
 pub const CANARY_ANNOTATION: &str = "canary";
 /// The record annotation of an activation whose caller chose the version.
-#[doc(hidden)]
 pub const PINNED_ANNOTATION: &str = "pinnedRevision";
 /// Bytes of pinned versions that are kept in memory.
 const CACHE_BYTES: usize = 8 << 20;
@@ -76,14 +74,12 @@ impl Default for PinnedCache {
 
 impl ResolvedAction {
     /// The version for one new invocation: this one, or with the canary's probability the stable one.
-    #[doc(hidden)]
     pub fn routed(self: Arc<Self>) -> Arc<Self> {
         self.routed_by(|| rand::random_range(0..100))
     }
 
     /// The version for a caller in one of 100 buckets. `bucket` is called only if both versions of a canary have a share.
     /// A higher weight keeps the candidate's buckets, and each candidate begins with other ones.
-    #[doc(hidden)]
     pub fn routed_by(self: Arc<Self>, bucket: impl FnOnce() -> u8) -> Arc<Self> {
         let Some(weight @ ..100) = self.canary_weight() else { return self };
         self.or_stable(|candidate| (u64::from(bucket()) + candidate.action.updated_ms) % 100 < u64::from(weight))
@@ -98,7 +94,6 @@ impl ResolvedAction {
     }
 
     /// The other version in service, if this is the candidate of a canary.
-    #[doc(hidden)]
     pub fn stable_version(&self) -> Option<&Arc<Self>> {
         match &self.role {
             Role::Candidate(split) => Some(&split.stable),
@@ -108,13 +103,11 @@ impl ResolvedAction {
 
     /// Whether this is the candidate of an unfinished rollout, in which only its release command and its probe may run.
     /// Always false for a pinned version.
-    #[doc(hidden)]
     pub fn is_in_rollout(&self) -> bool {
         self.is_in_rollout
     }
 
     /// The last version that was promoted: this one, the stable one, or none during a first rollout.
-    #[doc(hidden)]
     pub fn serving(self: Arc<Self>) -> Option<Arc<Self>> {
         if mistakes::has(Regression::ServesNewestVersion) {
             return Some(self);
@@ -131,7 +124,6 @@ impl ResolvedAction {
     }
 
     /// The version that `min-warm` applies to. An app's candidate without requests may still await its release command.
-    #[doc(hidden)]
     pub fn kept_warm(self: Arc<Self>) -> Option<Arc<Self>> {
         let version = if self.app.is_some() { self.or_stable(|_| true) } else { self };
         (!version.is_in_rollout).then_some(version)
@@ -145,7 +137,6 @@ impl ResolvedAction {
     }
 
     /// The annotation that tells a record's reader how this version was chosen, unless it is simply the current one.
-    #[doc(hidden)]
     pub fn version_annotation(&self) -> Option<Parameter> {
         match self.role {
             Role::Current => None,
@@ -166,7 +157,6 @@ impl ResolvedAction {
 
 impl Entities {
     /// Like [`Self::resolve`], but with a `pin` it gives exactly that version, and only to the action's own namespace.
-    #[doc(hidden)]
     pub async fn resolve_version(
         &self,
         caller: &EntityName,
@@ -181,7 +171,6 @@ impl Entities {
     }
 
     /// The version that `work` runs now; `None` if it or the action was deleted, or the caller has lost access.
-    #[doc(hidden)]
     pub async fn action_for(&self, work: &AcceptedWork) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
         let (caller, binding) = (&work.namespace, work.binding.as_ref());
         if work.revision.is_pinned() {
@@ -217,7 +206,6 @@ impl Entities {
 
     /// The conductor `name` for the next step of the composition with this `record`. A conductor's state suits only
     /// the version that wrote it, so the composition keeps its pin or its side of a canary.
-    #[doc(hidden)]
     pub async fn resolve_conductor(
         &self,
         caller: &EntityName,

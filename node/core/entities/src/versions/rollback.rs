@@ -23,7 +23,6 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Rollback {
     /// `None`: the version that was in service before the current one.
     pub to: Option<Selector>,
@@ -46,7 +45,6 @@ impl RolledBack {
 
 impl Entities {
     /// Restores the code, parameters, annotations and limits of an earlier version as a new one, and ends any canary.
-    #[doc(hidden)]
     pub async fn rollback(&self, name: FullyQualifiedName, request: Rollback) -> Result<RolledBack, EntityError> {
         let actor = current_actor();
         self.check_restored_conductor(&name, request).await?;

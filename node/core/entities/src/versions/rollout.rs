@@ -7,7 +7,6 @@ use crate::{DiskUse, Entities, EntityError, rollouts::machine::RolloutState};
 
 /// What happens to the canary of a probed version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Verdict {
     Promote,
     Shift(Weight),
@@ -20,7 +19,6 @@ impl Entities {
     ///
     /// # Errors
     /// 409 if another version has replaced it.
-    #[doc(hidden)]
     pub async fn end_rollout(
         &self,
         name: FullyQualifiedName,

@@ -68,7 +68,6 @@ impl Activations {
     }
 
     /// How the activation `id` ended, if it has.
-    #[doc(hidden)]
     pub async fn outcome(&self, namespace: &EntityName, id: ActivationId) -> Result<Outcome, ProposeError> {
         match self.ask(namespace, Query::Outcome { namespace: namespace.clone(), id }).await? {
             Found::Outcome(outcome) => Ok(outcome),
@@ -98,7 +97,6 @@ impl Activations {
     }
 
     /// The accepted work that `query` selects.
-    #[doc(hidden)]
     pub async fn unfinished(&self, query: ActiveQuery) -> Result<Vec<Active>, ProposeError> {
         match self.ask(&query.namespace.clone(), Query::Active(query)).await? {
             Found::Active(active) => Ok(active),
@@ -107,7 +105,6 @@ impl Activations {
     }
 
     /// The number of the unfinished attempt `id`, if it has a retry policy. A cluster below feature level 7 cannot tell.
-    #[doc(hidden)]
     pub async fn attempt_number(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<u32>, ProposeError> {
         if !self.0.has_level(FeatureLevel::V7) {
             return Ok(None);
@@ -130,7 +127,6 @@ impl Activations {
     }
 
     /// The busy ordering keys that `query` selects.
-    #[doc(hidden)]
     pub async fn ordering_keys(&self, query: KeyQuery) -> Result<KeyPage, ProposeError> {
         // There are none below this level, and the leader may not know the query.
         if !self.0.has_level(FeatureLevel::V4) {
@@ -143,7 +139,6 @@ impl Activations {
     }
 
     /// For each of `ids`, the earlier work with its ordering key that it waits for.
-    #[doc(hidden)]
     pub async fn predecessors(
         &self,
         namespace: &EntityName,
@@ -159,7 +154,6 @@ impl Activations {
     }
 
     /// The binding of an idempotency key, which may have expired.
-    #[doc(hidden)]
     pub async fn binding(&self, namespace: &EntityName, digest: KeyDigest) -> Result<Option<Binding>, ProposeError> {
         match self.ask(namespace, Query::IdempotencyKey { namespace: namespace.clone(), digest }).await? {
             Found::Binding(binding) => Ok(binding),

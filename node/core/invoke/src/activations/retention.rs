@@ -47,7 +47,6 @@ pub async fn run(groups: Groups, retention: Duration) {
 }
 
 /// Like [`run`], with a `retention` that can change, on a node that already tells its peers the time.
-#[doc(hidden)]
 pub async fn run_with(groups: Groups, retention: LiveSetting<Duration>) {
     let interval = interval();
     loop {

@@ -23,7 +23,6 @@ impl Cursor {
         self.0.0
     }
 
-    #[doc(hidden)]
     pub fn id(self) -> ActivationId {
         self.1
     }

@@ -123,7 +123,6 @@ impl Records {
     }
 
     /// Discards the records of blocking calls whose namespace has been purged since they started.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_generations(self, generations: Generations) -> Self {
         Self { generations: Some(generations), ..self }

@@ -9,7 +9,6 @@ use whisp_entities::auth::{KeyHolder, Role};
 use super::{Apps, Target};
 
 /// Who sends a request to an app. Cheap to clone.
-#[doc(hidden)]
 #[derive(Clone)]
 pub enum AppCaller {
     Anonymous,
@@ -21,7 +20,6 @@ pub enum AppCaller {
 }
 
 /// What a stream keeps of its request, to check its access again.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Admission {
     pub caller: AppCaller,

@@ -23,7 +23,6 @@ use crate::{
 const PEER_LOST: &str = "The node that started the app was lost.";
 
 /// A version that has started and answered.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Probed {
     pub start_time: Duration,
@@ -33,7 +32,6 @@ pub struct Probed {
 
 impl Apps {
     /// Sets where probes get their host names. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_origins(&self, origins: AppOrigins) {
         self.0.launcher.origins.get_or_init(|| origins);
     }

@@ -23,7 +23,6 @@ use crate::context::Context;
 const PEER_MARGIN: Duration = Duration::from_secs(600);
 
 /// Runs trials on this node and its peers. Cheap to clone.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Trials(Apps);
 
@@ -60,7 +59,6 @@ impl AppVersion {
 }
 
 impl Apps {
-    #[doc(hidden)]
     pub fn trials(&self) -> Trials {
         Trials(self.clone())
     }

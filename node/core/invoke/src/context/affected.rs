@@ -5,7 +5,6 @@ use std::fmt;
 use protocol::{EntityName, FullyQualifiedName, command::MetaKey, document::Table, hold::HoldKey};
 use whisp_containers::PoolSpec;
 
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AffectedPools {
     Action(FullyQualifiedName),

@@ -11,7 +11,6 @@ use super::Context;
 
 const UNSERVED: &str = "is starting or runs an older version";
 
-#[doc(hidden)]
 pub struct MemberAnswer<T> {
     pub node: NodeId,
     pub name: String,

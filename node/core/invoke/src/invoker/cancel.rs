@@ -32,7 +32,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The result of a request to cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Cancellation {
     /// The record of this activation says that it was cancelled.
     Confirmed(ActivationId),
@@ -67,7 +66,6 @@ impl Invoker {
     ///
     /// # Errors
     /// If the shard cannot be read now.
-    #[doc(hidden)]
     pub async fn active(&self, query: ActiveQuery) -> Result<Vec<Active>, ProposeError> {
         Ok(self.survey(query).await?.active)
     }
@@ -76,7 +74,6 @@ impl Invoker {
     ///
     /// # Errors
     /// If the shard cannot be read or written now. The activation may be cancelled nevertheless.
-    #[doc(hidden)]
     pub async fn cancel(&self, namespace: &EntityName, id: ActivationId) -> Result<Cancellation, ProposeError> {
         let mut target = match self.find_active(namespace, id).await? {
             Ok(target) => target,
@@ -115,7 +112,6 @@ impl Invoker {
     }
 
     /// The active invocation that `id` belongs to, which may be an attempt that has failed. `Err` if there is none.
-    #[doc(hidden)]
     pub async fn find_active(
         &self,
         namespace: &EntityName,
@@ -217,7 +213,6 @@ impl Invoker {
     }
 
     /// Registers the handlers for other nodes' lists and cancellations.
-    #[doc(hidden)]
     pub fn serve_cancellations(&self) {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();

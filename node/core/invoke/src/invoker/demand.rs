@@ -9,7 +9,6 @@ use super::Invoker;
 
 const MAX_OBSTACLES: usize = 5;
 
-#[doc(hidden)]
 pub struct NodeDemand<'a>(pub &'a Invoker);
 
 impl NodeDemand<'_> {

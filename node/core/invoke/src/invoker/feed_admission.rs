@@ -44,7 +44,6 @@ const CONCURRENCY_RETRY: Duration = Duration::from_millis(100);
 const MAX_RATE_RETRY: Duration = Duration::from_secs(5);
 
 /// The node as feeds see it.
-#[doc(hidden)]
 pub struct FeedHost(pub Invoker);
 
 #[boxed]

@@ -34,7 +34,6 @@ const LOG_TARGET: &str = "node::invoke::accepted::fire";
 
 /// A validated fire of a trigger that has an active rule.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Firing {
     pub identity: Arc<Identity>,
     pub trigger: FullyQualifiedName,
@@ -83,7 +82,6 @@ impl Draft {
 
 /// Why a fire was not accepted.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum FireError {
     #[error(transparent)]
     Refused(#[from] InvocationError),
@@ -99,7 +97,6 @@ impl Invoker {
     ///
     /// # Errors
     /// [`FireError`].
-    #[doc(hidden)]
     pub async fn fire(&self, firing: Firing, input: RawJson, key: Option<KeyClaim>) -> Result<ActivationId, FireError> {
         let _under_way = self.0.context.enter()?;
         self.0.context.check_space(&firing.identity.namespace)?;

@@ -19,7 +19,6 @@ impl Invoker {
     ///
     /// # Errors
     /// [`InvocationError`], which is [`InvocationError::Key`] if another request has the key.
-    #[doc(hidden)]
     pub async fn accept_keyed(
         &self,
         invocation: AdmittedInput<Invocation>,
@@ -40,7 +39,6 @@ impl Invoker {
 
     /// Waits up to `wait` for the accepted activation `id` to end. Shutdown ends the wait, because the work may be on
     /// another node.
-    #[doc(hidden)]
     pub async fn await_result(&self, namespace: &EntityName, id: ActivationId, wait: Duration) -> Invoked {
         let activations = self.activations();
         let ended = async {

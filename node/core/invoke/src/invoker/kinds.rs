@@ -23,7 +23,6 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Invoker {
     /// Publishes the kinds of `backend` now, and returns the endless task that keeps them up to date.
-    #[doc(hidden)]
     pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
         let members = self.members().clone();
         members.set_container_memory(self.0.context.pools.memory_limit().as_mib());
@@ -39,7 +38,6 @@ impl Invoker {
     }
 
     /// Logs [`Self::kind_warnings`] once the peers' kinds are known.
-    #[doc(hidden)]
     pub async fn log_kind_warnings(self) {
         self.0.scheduler.forwarder.discover_kinds().await;
         for warning in self.kind_warnings().await {
@@ -49,7 +47,6 @@ impl Invoker {
 
     /// A warning for each kind of stored actions that no live node runs. There is none while a live peer has not said
     /// what it runs.
-    #[doc(hidden)]
     pub async fn kind_warnings(&self) -> Vec<String> {
         let (entities, members) = (&self.0.context.entities, self.members());
         let stored = match entities.stored_kinds().await {

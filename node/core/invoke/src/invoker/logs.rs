@@ -90,7 +90,6 @@ impl PeerCall for AfterPurge<SearchLogs> {
 impl Invoker {
     /// The lines that follow `cursor`, which it advances, and whether more are waiting. With `tail`, the apps' lines are
     /// the newest instead. Apps come first, by time; then each activation's lines in their order.
-    #[doc(hidden)]
     pub async fn follow_logs(
         &self,
         namespace: &EntityName,
@@ -120,7 +119,6 @@ impl Invoker {
 
     /// Apps' lines that contain `text`, which is in lower case, and whose stamps are in `stamps`: the newest first, and
     /// at most `limit` of each node. Also returns the stamp at which to continue, if not all were searched.
-    #[doc(hidden)]
     pub async fn search_app_logs(
         &self,
         namespace: &EntityName,
@@ -200,7 +198,6 @@ impl Invoker {
     ///
     /// # Errors
     /// If the list of nodes cannot be read.
-    #[doc(hidden)]
     pub async fn ask_members<C: PeerCall<Answer = Result<T, String>>, T, F: Future<Output = C::Answer>>(
         &self,
         timeout: Duration,
@@ -273,7 +270,6 @@ impl Invoker {
     }
 
     /// Registers the handlers for other nodes' readers.
-    #[doc(hidden)]
     pub fn serve_logs(&self) {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let invoker = self.clone();
@@ -304,7 +300,6 @@ impl Invoker {
     }
 
     /// Writes the queued lines now.
-    #[doc(hidden)]
     pub async fn flush_logs(&self) {
         if let Some(logs) = &self.0.context.logs {
             logs.flush(self.0.context.space().was_short()).await;

@@ -33,24 +33,20 @@ impl PeerCall for ExplainWait {
 
 impl Invoker {
     /// Visits every action.
-    #[doc(hidden)]
     pub fn memory_usage(&self) -> MemoryUsage {
         self.0.scheduler.shortages.memory_usage()
     }
 
     /// This node's latest refusal or long wait for memory, if it is recent.
-    #[doc(hidden)]
     pub fn memory_shortage(&self) -> Option<Shortage> {
         self.0.scheduler.shortages.recent_shortage()
     }
 
     /// Sentences for the caller of `id`, if its wait has just timed out for lack of memory.
-    #[doc(hidden)]
     pub fn explain_timeout(&self, namespace: &EntityName, id: ActivationId) -> Option<String> {
         Some(self.0.scheduler.shortages.take_timeout(id)?.explain("The action", Audience::Tenant(namespace)))
     }
 
-    #[doc(hidden)]
     pub async fn wait_reasons(&self, namespace: &EntityName) -> WaitReasons {
         WaitReasons::collect(&self.0.context, &self.0.scheduler.shortages, namespace).await
     }

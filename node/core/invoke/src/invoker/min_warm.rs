@@ -57,7 +57,6 @@ struct Reconciler {
 
 impl Invoker {
     /// Returns the endless task that applies the actions' `min-warm` annotations.
-    #[doc(hidden)]
     pub fn keep_warm(&self, registry: &mut Registry) -> impl Future<Output = ()> + use<> {
         let reconciler = Reconciler {
             invoker: self.clone(),

@@ -21,7 +21,6 @@ impl Invoker {
     ///
     /// # Errors
     /// If the namespace's limits cannot be read.
-    #[doc(hidden)]
     pub async fn call_ordering(&self, invocation: &Invocation, key: &str) -> Result<OrderingTerms, EntityError> {
         let limit = self.0.backlog.ordering_limit(&invocation.identity.namespace).await?;
         Ok(OrderingTerms { action: invocation.action.action.fqn(), keys: OrderingKeys::single(key), limit })
@@ -32,7 +31,6 @@ impl Invoker {
     ///
     /// # Errors
     /// [`InvocationError`]. After [`InvocationError::NotRecorded`], the work may still run.
-    #[doc(hidden)]
     pub async fn accept_ordered(
         &self,
         invocation: AdmittedInput<Invocation>,
@@ -53,7 +51,6 @@ impl Invoker {
     ///
     /// # Errors
     /// If the shard cannot be read now.
-    #[doc(hidden)]
     pub async fn waiting_holder(
         &self,
         invocation: &Invocation,
@@ -78,7 +75,6 @@ impl Invoker {
     ///
     /// # Errors
     /// If too many activations wait for the call.
-    #[doc(hidden)]
     pub async fn chain_of_request(
         &self,
         peer: SocketAddr,
@@ -108,7 +104,6 @@ impl Invoker {
     }
 
     /// Whether the accepted work of `namespace` gets a stored record however it ends.
-    #[doc(hidden)]
     pub fn stores_every_record(&self, namespace: &EntityName) -> bool {
         let context = &self.0.context;
         let limits = context.entities.limits_in_effect(namespace);

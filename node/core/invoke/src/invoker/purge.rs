@@ -68,7 +68,6 @@ fn concerns(pool: &PoolId, namespace: &EntityName) -> bool {
     pool.namespace == *namespace || pool.action.path.namespace == *namespace
 }
 
-#[doc(hidden)]
 impl Invoker {
     /// Waits until the shard of `namespace` has the records and usage that this node has buffered. Cancel safe.
     ///

@@ -51,7 +51,6 @@ impl Invoker {
     ///
     /// # Errors
     /// [`RedriveError`].
-    #[doc(hidden)]
     pub async fn redrive(&self, caller: &Identity, id: ActivationId) -> Result<ActivationId, RedriveError> {
         let (namespace, context) = (&caller.namespace, &self.0.context);
         context.check_space(namespace)?;

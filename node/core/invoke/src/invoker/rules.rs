@@ -57,7 +57,6 @@ impl ResolvedRule {
 
 /// What a fire does for one rule.
 #[derive(Clone)]
-#[doc(hidden)]
 pub enum RuleOutcome {
     Invoke(Invoke),
     /// The rule is inactive, or the invocation was refused with this client error.
@@ -150,7 +149,6 @@ impl RuleOutcome {
 
 impl Invoker {
     /// Checks a rule like an invocation by `caller`, except for throttles and the payload.
-    #[doc(hidden)]
     pub async fn resolve_rule(&self, caller: &EntityName, link: &RuleLink) -> ResolvedRule {
         if link.status == RuleStatus::Inactive {
             return ResolvedRule::Single(RuleOutcome::Rejected(messages::rule_inactive(&link.rule, &link.action)));
@@ -201,13 +199,11 @@ impl Invoker {
     }
 }
 
-#[doc(hidden)]
 pub fn has_active_rule(trigger: &Trigger) -> bool {
     trigger.links().iter().any(|link| link.status == RuleStatus::Active)
 }
 
 /// The trigger's parameters as a JSON object.
-#[doc(hidden)]
 pub fn parameters_json(trigger: &Trigger) -> RawJson {
     let mut parameters = ObjectWriter::new(String::new());
     trigger.parameters.0.iter().for_each(|parameter| parameters.raw(&parameter.key, parameter.value.as_str()));

@@ -136,7 +136,6 @@ impl Invoker {
     }
 
     /// What keeps this node from taking work, or limits it.
-    #[doc(hidden)]
     pub fn conditions(&self) -> Conditions {
         let context = &self.0.context;
         let space = context.space();

@@ -56,7 +56,6 @@ impl PeerCall for ListRunningTasks {
 impl Invoker {
     /// The task `id` and its next output. Waits for output or for the end of the task, but not for long.
     /// Its stdout is exact if `key` is the UUID of the key that started it, and if its node still has that.
-    #[doc(hidden)]
     #[boxed]
     pub async fn task_output(
         &self,
@@ -160,7 +159,6 @@ impl Invoker {
     }
 
     /// The tasks of all namespaces that run on `node`.
-    #[doc(hidden)]
     #[boxed]
     pub async fn tasks_on(&self, node: NodeId) -> Result<Vec<RunningTask>, PeerError> {
         let context = &self.0.context;

@@ -46,7 +46,6 @@ struct NewTask {
 
 impl Invoker {
     /// Accepts a task with the new `id`, and binds `key` to it. The work continues if this future is dropped.
-    #[doc(hidden)]
     #[boxed]
     pub async fn submit_task(
         &self,
@@ -64,7 +63,6 @@ impl Invoker {
 
     /// Accepts the release task `id` in the version `app`. It runs at most once, however often and on whichever nodes
     /// this is called. The work continues if this future is dropped.
-    #[doc(hidden)]
     #[boxed]
     pub async fn submit_release(
         &self,
@@ -133,7 +131,6 @@ impl Invoker {
     }
 
     /// Adds the task `id` to the audit trail. The entry names only the program, because arguments may be secrets.
-    #[doc(hidden)]
     pub async fn audit_task(
         &self,
         id: ActivationId,
@@ -145,7 +142,6 @@ impl Invoker {
     }
 
     /// `None` if `id` is no task of `namespace`, or if it was withdrawn or its user was removed before it started.
-    #[doc(hidden)]
     #[boxed]
     pub async fn task(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<TaskSummary>, ProposeError> {
         if !self.has_tasks() {
@@ -164,7 +160,6 @@ impl Invoker {
     }
 
     /// Like [`Self::task`], and waits until the task has ended. Cancel safe.
-    #[doc(hidden)]
     #[boxed]
     pub async fn await_task(
         &self,
@@ -182,7 +177,6 @@ impl Invoker {
 
     /// The unfinished tasks and then those that have ended, each the newest first. Without an `app`, which is
     /// `[package/]name`, only the unfinished ones.
-    #[doc(hidden)]
     #[boxed]
     pub async fn tasks(
         &self,
@@ -221,7 +215,6 @@ impl Invoker {
     }
 
     /// Makes this node's tasks end with a record within `timeout`, because the node shuts down.
-    #[doc(hidden)]
     pub fn stop_tasks_within(&self, timeout: Duration) {
         let tasks = &self.0.backlog.tasks;
         for task in tasks.running() {

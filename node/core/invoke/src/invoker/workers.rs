@@ -49,7 +49,6 @@ struct Reconciler {
 
 impl Invoker {
     /// Returns the endless task that runs this node's workers. They stop once the node has been cut off for `isolated`.
-    #[doc(hidden)]
     pub fn keep_workers(&self, isolated: Duration, registry: &mut Registry) -> impl Future<Output = ()> + use<> {
         let reconciler = Reconciler {
             invoker: self.clone(),

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct ForwardedHeaders<'a> {
     /// The host and port of the request that reached the node.

@@ -37,7 +37,6 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const BACKEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the URLs at which visitors may reach an app, the likeliest first.
-#[doc(hidden)]
 pub type AppOrigins = Box<dyn Fn(&FullyQualifiedName) -> Vec<Url> + Send + Sync>;
 
 /// What a probe reads of a response.

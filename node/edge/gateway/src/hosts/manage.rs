@@ -54,7 +54,6 @@ fn refused(text: String) -> HostError {
     GatewayError::Refused(text).into()
 }
 
-#[doc(hidden)]
 impl Gateway {
     /// Makes `host` lead to `action`, of the caller's namespace. Returns the label or domain that `host` stands for.
     ///

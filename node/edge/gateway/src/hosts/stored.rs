@@ -7,7 +7,6 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 
 /// Begins the key of every [`Claim`].
-#[doc(hidden)]
 pub const CLAIMS: &str = "host/";
 
 /// A label or a bound domain, stored under [`claim_key`]. Labels are stored without the apps domain, which can change.

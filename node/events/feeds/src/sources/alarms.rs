@@ -177,7 +177,6 @@ pub(crate) fn payload_at(config: &Value, tick_ms: u64) -> RawJson {
 }
 
 /// The planned time in the `payload` of a tick, in ISO 8601.
-#[doc(hidden)]
 pub fn scheduled_time(payload: &RawJson) -> Option<String> {
     payload.read::<Value>().ok()?[SCHEDULED_TIME].as_str().map(str::to_owned)
 }

@@ -5,14 +5,11 @@ mod broker;
 pub mod couchdb;
 pub(crate) mod credentials;
 pub mod github;
-#[doc(hidden)]
 pub mod incidents;
 pub mod kafka;
 pub mod mqtt;
 pub mod postgres;
-#[doc(hidden)]
 pub mod s3;
-#[doc(hidden)]
 pub mod state;
 pub mod webhook;
 

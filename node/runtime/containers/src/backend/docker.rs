@@ -172,21 +172,15 @@ pub struct DockerOptions {
     pub api_port: Option<u16>,
     /// Networks that containers must not reach, beyond link-local and metadata addresses.
     pub denied_networks: Vec<Ipv4Subnet>,
-    #[doc(hidden)]
     pub access: Access,
     /// As in [`whisp_sandbox::NetworkOptions`].
-    #[doc(hidden)]
     pub may_lack_nftables: bool,
     /// Default: that of the host's route to the internet, at most 1500.
-    #[doc(hidden)]
     pub mtu: Option<u32>,
     /// Disk space for large files.
-    #[doc(hidden)]
     pub code_cache: Option<ByteSize>,
-    #[doc(hidden)]
     pub min_free_disk: Option<ByteSize>,
     /// Of an uploaded image, unpacked.
-    #[doc(hidden)]
     pub max_image_size: Option<ByteSize>,
 }
 

@@ -11,26 +11,21 @@ pub mod process;
 mod request;
 pub mod runtimes;
 pub mod simulated;
-#[doc(hidden)]
 pub mod toolchains;
-#[doc(hidden)]
 pub mod uploaded;
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use protocol::{ActivationId, ActivationStatus, ByteSize};
-#[doc(hidden)]
 pub use whisp_sandbox::{ForkSockets, ResourceGauges, ScratchDisks};
 
-#[doc(hidden)]
 pub use self::{
     fork_source::{FirstFork, ForkSource},
     offered_kinds::labels_of,
     prefetch::{PrefetchOutcome, PrefetchRequest},
     request::ContainerRequest,
 };
-#[doc(hidden)]
 pub use crate::footprint::Footprint;
 use crate::{
     built::{BuildOffer, PreparedBuild},
@@ -65,31 +60,26 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Where the backend reads uploaded images, if it runs any.
-    #[doc(hidden)]
     fn image_source(&self) -> Option<&uploaded::ImageSource> {
         None
     }
 
     /// Loads an image before its first container needs it.
-    #[doc(hidden)]
     async fn prefetch_image(&self, _image: uploaded::UploadedImage) -> Result<PrefetchOutcome, CreateError> {
         Ok(PrefetchOutcome::Unneeded)
     }
 
     /// What builds actions when they are deployed, or a clause that says why nothing does.
-    #[doc(hidden)]
     fn builder(&self) -> Result<Arc<process::builds::Builder>, &'static str> {
         Err("builds need the process backend")
     }
 
     /// The compilers and interpreters for built versions, if the backend provides any.
-    #[doc(hidden)]
     fn toolchains(&self) -> Option<&Arc<toolchains::Toolchains>> {
         None
     }
 
     /// What the backend keeps on the data directory's disk.
-    #[doc(hidden)]
     fn disk_stores(&self) -> process::disk_stores::DiskStores {
         process::disk_stores::DiskStores::default()
     }
@@ -106,44 +96,37 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Like [`Backend::overlaps`], for a container that [has its own runtime](ContainerRequest::has_own_runtime).
-    #[doc(hidden)]
     fn overlaps_with_own_runtime(&self, kind: &str) -> bool {
         let traits = KindTraits { has_own_runtime: true, ..KindTraits::default() };
         self.overlaps(&kind_prefixes::encode(kind, traits))
     }
 
     /// Where containers keep their files, as a sentence for `whisp doctor`, if the backend decides that.
-    #[doc(hidden)]
     fn scratch_space(&self) -> Option<String> {
         None
     }
 
     /// The disks for containers' files, if the backend provides them.
-    #[doc(hidden)]
     fn scratch_disks(&self) -> Option<Arc<ScratchDisks>> {
         None
     }
 
     /// Why containers keep their files in memory although they should have a disk.
-    #[doc(hidden)]
     fn scratch_problem(&self) -> Option<String> {
         self.scratch_disks()?.problem()
     }
 
     /// Says which limits of its containers nothing enforces, if there are any.
-    #[doc(hidden)]
     fn unenforced_limits(&self) -> Option<String> {
         None
     }
 
     /// Whether its containers support [`Container::set_memory_limit`].
-    #[doc(hidden)]
     fn can_shrink(&self) -> bool {
         false
     }
 
     /// The cores that its containers share. `None` if they have no [`Container::cpu_meter`].
-    #[doc(hidden)]
     fn cores(&self) -> Option<usize> {
         None
     }
@@ -155,7 +138,6 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// # Errors
     /// What would have failed a container's start.
-    #[doc(hidden)]
     async fn prefetch(&self, _request: PrefetchRequest) -> Result<PrefetchOutcome, CreateError> {
         Ok(PrefetchOutcome::Unneeded)
     }
@@ -173,7 +155,6 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`Backend::create`].
-    #[doc(hidden)]
     async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         self.create(request.into()).await
     }
@@ -198,7 +179,6 @@ pub struct ContainerSpec {
 }
 
 /// Who learns what happens in a function's container between its calls.
-#[doc(hidden)]
 pub struct IdleWatch {
     pub log: IdleLog,
     /// Called, possibly more than once, after its process has ended.
@@ -221,37 +201,31 @@ pub trait Container: Send + Sync {
     fn name(&self) -> &str;
 
     /// The source address of its connections to the node, if no other container shares it. A fork has an alias.
-    #[doc(hidden)]
     fn source_address(&self) -> Option<std::net::IpAddr> {
         None
     }
 
     /// What tells its connections from those of the other forks, if it is a fork and they have an address of their own.
-    #[doc(hidden)]
     fn fork_sockets(&self) -> Option<&Arc<ForkSockets>> {
         None
     }
 
     /// `None` if the node cannot see its processes. Its calls then need no CPU permit.
-    #[doc(hidden)]
     fn cpu_meter(&self) -> Option<&Arc<CpuMeter>> {
         None
     }
 
     /// `None` if the node cannot measure it.
-    #[doc(hidden)]
     fn gauges(&self) -> Option<ResourceGauges> {
         None
     }
 
     /// Whether its runtime is one of Whisp's launchers, which answer `/settle`.
-    #[doc(hidden)]
     fn has_launcher(&self) -> bool {
         false
     }
 
     /// The server, if this is an app's container. It replaces the methods for code, connections and logs.
-    #[doc(hidden)]
     fn app(&self) -> Option<&Arc<crate::app::AppServer>> {
         None
     }
@@ -260,7 +234,6 @@ pub trait Container: Send + Sync {
     ///
     /// # Errors
     /// The container must not be used.
-    #[doc(hidden)]
     async fn mount_folders(&mut self, _namespace: &str) -> Result<(), CreateError> {
         Ok(())
     }
@@ -270,7 +243,6 @@ pub trait Container: Send + Sync {
     ///
     /// # Errors
     /// The container must not be used.
-    #[doc(hidden)]
     async fn prepare_build(&mut self, offer: BuildOffer) -> Result<PreparedBuild, CreateError> {
         offer.without_mounts()
     }
@@ -285,7 +257,6 @@ pub trait Container: Send + Sync {
     }
 
     /// Why it cannot become a template, as a clause.
-    #[doc(hidden)]
     fn fork_obstacle(&self) -> Option<&'static str> {
         Some("only the process backend forks, and only outside of images")
     }
@@ -295,7 +266,6 @@ pub trait Container: Send + Sync {
     ///
     /// # Errors
     /// It stays an ordinary container.
-    #[doc(hidden)]
     async fn become_template(&mut self) -> std::io::Result<FirstFork> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
@@ -315,22 +285,18 @@ pub trait Container: Send + Sync {
     }
 
     /// Masks all further output. Call it before the container gets its environment.
-    #[doc(hidden)]
     async fn mask_logs(&mut self, _mask: &Arc<LogMask>) {}
 
     /// Reports to `watch` what happens between calls. Call it once, after `/init`.
-    #[doc(hidden)]
     async fn watch_idle(&mut self, _watch: IdleWatch) {}
 
     /// Passes the output since the last call to the idle log, unless the backend does that by itself.
-    #[doc(hidden)]
     async fn flush_idle_log(&mut self) {}
 
     /// Called before the first request of each activation.
     fn begin_activation(&mut self, _id: ActivationId) {}
 
     /// Gives `watcher` the log of the activation that begins next, once it can be read while the activation runs.
-    #[doc(hidden)]
     fn watch_logs(&mut self, _watcher: Arc<dyn LogWatcher>) {}
 
     /// The logs by activation, if the runtime tags its output. They replace [`Container::collect_logs`].
@@ -360,13 +326,11 @@ pub trait Container: Send + Sync {
     async fn why_lost(&mut self, during: Endpoint) -> Loss;
 
     /// How its process has ended, as an [error's cause](protocol::error_cause). `None` while it runs.
-    #[doc(hidden)]
     async fn exit_cause(&mut self) -> Option<String> {
         None
     }
 
     /// Whether the kernel has killed any of its processes for memory, which would explain a call that failed with `status`.
-    #[doc(hidden)]
     async fn had_memory_kill(&mut self, _status: ActivationStatus) -> bool {
         false
     }
@@ -385,13 +349,11 @@ pub trait Container: Send + Sync {
     async fn resume(&mut self) -> std::io::Result<()>;
 
     /// Stops all its processes for good. Afterwards it can only be asked for its logs, and destroyed.
-    #[doc(hidden)]
     async fn halt(&mut self) -> std::io::Result<()> {
         self.pause().await
     }
 
     /// Measures a paused container. Unsupported for an app, which needs its full limit to handle SIGTERM.
-    #[doc(hidden)]
     async fn footprint(&mut self) -> std::io::Result<Footprint> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
@@ -400,23 +362,19 @@ pub trait Container: Send + Sync {
     ///
     /// # Errors
     /// The limit is then unknown. Also if a process was killed for lack of memory, so that the container is replaced.
-    #[doc(hidden)]
     async fn set_memory_limit(&mut self, _bytes: u64) -> std::io::Result<()> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
     /// Adds what its output tells about the `cause` that its launcher has reported.
-    #[doc(hidden)]
     fn complete_cause(&mut self, cause: String) -> String {
         cause
     }
 
     /// Sends SIGTERM or its image's stop signal, even if it is paused, and waits for its exit. Cancel safe.
-    #[doc(hidden)]
     async fn terminate(&mut self) {}
 
     /// Passes the output that no call has collected to the idle log, followed by `last_line`.
-    #[doc(hidden)]
     async fn close_idle_log(&mut self, _last_line: Option<String>) {}
 
     /// Kills the whole process tree and removes everything it had, files included, even if it is paused. Never fails: what

@@ -7,7 +7,6 @@ use crate::kinds::{Kinds, labels};
 
 impl Kinds {
     /// Lets [`Self::including`] add the kinds that `backend` builds. Containers cannot be prewarmed for them.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_builds(self, backend: &dyn Backend) -> Self {
         match build_toolchains(backend) {

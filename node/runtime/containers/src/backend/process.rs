@@ -25,18 +25,15 @@
 
 mod action;
 mod app;
-#[doc(hidden)]
 pub mod builds;
 mod built;
 mod cache;
 mod code;
 mod container;
-#[doc(hidden)]
 pub mod disk_stores;
 mod files;
 mod fork_container;
 mod fork_server;
-#[doc(hidden)]
 pub mod host_folders;
 pub mod images;
 mod job;
@@ -92,33 +89,24 @@ const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
 #[non_exhaustive]
 pub struct ProcessOptions {
     /// `[images]`, whose limits apply to uploaded images even if it is not enabled.
-    #[doc(hidden)]
     pub image_settings: images::ImageSettings,
     pub network: NetworkOptions,
     pub runtimes: RuntimeOptions,
     /// Disk space for unpacked archives and installed requirements. Default 16 GB.
     pub code_cache: Option<ByteSize>,
     /// Disk space for each container's files. Zero keeps them in memory. Default 512 MB, or less on a small disk.
-    #[doc(hidden)]
     pub scratch: Option<ByteSize>,
     /// The memory for all containers.
-    #[doc(hidden)]
     pub memory: Option<ByteSize>,
     /// The package index for `requirements.txt`. Default: pip's.
     pub pip_index_url: Option<String>,
     /// The registry for `package.json`. Default: npm's.
     pub npm_registry_url: Option<String>,
-    #[doc(hidden)]
     pub go_proxy_url: Option<String>,
-    #[doc(hidden)]
     pub maven_repository_url: Option<String>,
-    #[doc(hidden)]
     pub cargo_index_url: Option<String>,
-    #[doc(hidden)]
     pub builds: BuildOptions,
-    #[doc(hidden)]
     pub toolchains: ToolchainOptions,
-    #[doc(hidden)]
     pub host_folders: HostFolderOptions,
     /// Free disk space below which the node refuses writes.
     pub min_free_disk: Option<ByteSize>,

@@ -51,7 +51,6 @@ impl ContainerRequest {
 }
 
 /// A spec does not tell tasks and workers from servers, which backends start alike.
-#[doc(hidden)]
 impl From<ContainerSpec> for ContainerRequest {
     fn from(mut spec: ContainerSpec) -> Self {
         let (kind, traits) = decode(&spec.kind);
@@ -67,7 +66,6 @@ impl From<ContainerSpec> for ContainerRequest {
     }
 }
 
-#[doc(hidden)]
 impl From<ContainerRequest> for ContainerSpec {
     fn from(request: ContainerRequest) -> Self {
         let mut spec = Self { kind: request.prefixed_kind(), ..request.spec };

@@ -73,7 +73,6 @@ impl Live {
     ///
     /// # Errors
     /// It stays an ordinary container.
-    #[doc(hidden)]
     pub async fn become_template(&mut self, permit: TemplatePermit) -> io::Result<()> {
         let (saved, began) = (self.start_took, Instant::now());
         let FirstFork { container, source } = self.container.become_template().await?;
@@ -87,19 +86,16 @@ impl Live {
     }
 
     /// Whether it has its code from a template, so that its `/init` needs only the variables of its first call.
-    #[doc(hidden)]
     pub fn is_fork(&self) -> bool {
         self.template().is_some()
     }
 
     /// If it is a fork, how many forks of its template have failed since a call last succeeded.
-    #[doc(hidden)]
     pub fn failed_forks(&self) -> Option<&std::sync::atomic::AtomicU32> {
         self.template().map(|template| &template.failed_forks)
     }
 
     /// Whether it is a fork, and its death could leave files or a held lock to the other forks.
-    #[doc(hidden)]
     pub fn may_leave_shared_state(&self) -> bool {
         self.template().is_some_and(|template| template.has_new_files() || template.has_locks())
     }

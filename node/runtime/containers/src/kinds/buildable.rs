@@ -21,20 +21,17 @@ impl Kinds {
     }
 
     /// Whether source code of `kind` runs only after a build on this node.
-    #[doc(hidden)]
     pub fn is_built(&self, kind: &str) -> bool {
         let has = |kinds: &[String]| kinds.iter().any(|other| other == kind);
         self.buildable.contains(&kind) && (!has(&self.offered) || has(&self.executables_only))
     }
 
     /// Whether nodes below feature level 5 do not know that `kind` is built. They take a peer's offer of it for an image.
-    #[doc(hidden)]
     pub fn is_built_since_level_5(kind: &str) -> bool {
         [Tool::Go, Tool::Php, Tool::Ruby].into_iter().any(|tool| kinds_of(tool)[1..].contains(&kind))
     }
 
     /// The default kind of each compiled language that only a build runs here.
-    #[doc(hidden)]
     pub fn compiled_defaults(&self) -> Vec<String> {
         let kinds = self.plus_buildable();
         let compiled = languages::all().filter(|(_, language)| language.preparation == Preparation::Compiled);
@@ -43,7 +40,6 @@ impl Kinds {
     }
 
     /// Whether this node builds code, but runs no images.
-    #[doc(hidden)]
     pub fn builds_without_images(&self) -> bool {
         !self.buildable.is_empty() && !self.pulls_images
     }

@@ -65,7 +65,6 @@ impl LogMask {
 
     /// The mask of `values` for `texts` alone. It leaves out the values that cannot occur in them, and so is cheap to
     /// build even for large arguments.
-    #[doc(hidden)]
     pub fn for_texts(values: &[String], texts: &[&str]) -> Self {
         let may_occur = |line: &String| texts.iter().any(|text| forms::may_occur(line, text));
         let lines: Vec<String> = forms::lines(values).into_iter().filter(may_occur).collect();
@@ -73,7 +72,6 @@ impl LogMask {
     }
 
     /// Masks `token` in all further output of the containers that have this mask.
-    #[doc(hidden)]
     pub fn add_token(&self, token: &str) {
         let is_token = |known: &memmem::Finder<'_>| known.needle() == token.as_bytes();
         if token.len() < MIN_LENGTH || self.tokens.read().iter().any(is_token) {
@@ -85,7 +83,6 @@ impl LogMask {
         }
     }
 
-    #[doc(hidden)]
     pub fn token_count(&self) -> usize {
         self.tokens.read().len()
     }

@@ -13,19 +13,16 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Pools {
     /// The pools of apps, including those of their tasks and workers.
-    #[doc(hidden)]
     pub fn app_containers(&self) -> Vec<(PoolId, ActionReport)> {
         self.inner.admission.lock().app_pools()
     }
 
     /// Exempts the containers of `id` from pausing. The caller must hold one of them.
-    #[doc(hidden)]
     pub fn set_always_on(&self, id: &PoolId) {
         self.decide(|admission| admission.set_always_on(id));
     }
 
     /// Removes the container of `server`, which has exited, so that a minimum replaces it without a request.
-    #[doc(hidden)]
     pub async fn remove_exited(&self, id: &PoolId, server: &AppServer) {
         let has_exited =
             |held: &Held<Live>| held.container.container.app().is_some_and(|server| server.exit().is_some());

@@ -96,13 +96,11 @@ impl CreationHealth {
 
 impl Pools {
     /// Whether trials fail. The call is cheap.
-    #[doc(hidden)]
     pub fn cannot_create(&self) -> bool {
         matches!(*self.inner.creation.health.borrow(), Health::Failing(_))
     }
 
     /// Why trials fail, if they do.
-    #[doc(hidden)]
     pub fn creation_error(&self) -> Option<String> {
         match &*self.inner.creation.health.borrow() {
             Health::Failing(error) => Some(error.clone()),
@@ -111,7 +109,6 @@ impl Pools {
     }
 
     /// Like [`Self::cannot_create`], after the trial that a failed creation has started.
-    #[doc(hidden)]
     pub async fn trial_fails(&self) -> bool {
         let health = &self.inner.creation.health;
         // Without a receiver, nothing runs trials.
@@ -122,13 +119,11 @@ impl Pools {
     }
 
     /// Reports a failure to start the server of an app. `kind` is `None` for an image.
-    #[doc(hidden)]
     pub fn app_start_failed(&self, kind: Option<&str>, error: &CreateError) {
         self.inner.creation.record(kind.map(str::to_owned), Some(error));
     }
 
     /// Runs trials when they are due. Returns once the pools are closed.
-    #[doc(hidden)]
     #[boxed]
     pub async fn run_trials(self) {
         let mut health = self.inner.creation.health.subscribe();

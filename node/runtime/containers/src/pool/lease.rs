@@ -122,7 +122,6 @@ impl Lease {
     }
 
     /// Tells the pool that the task which will use the container has received it. Only the first call counts.
-    #[doc(hidden)]
     pub fn begin(&mut self) {
         if let (Owner::Pool(slot), Some(live)) = (&mut self.owner, &mut self.live)
             && slot.since.is_none()
@@ -149,7 +148,6 @@ impl Lease {
 
     /// Makes a container without code a fork of its pool's template, and waits for one that is being loaded. Without a
     /// template, it returns the permit to become that.
-    #[doc(hidden)]
     pub async fn join_template(&mut self) -> Option<TemplatePermit> {
         let (Owner::Pool(slot) | Owner::WarmUp(slot)) = &self.owner else { return None };
         let spec = Arc::clone(&slot.pool.lock().spec);
@@ -161,7 +159,6 @@ impl Lease {
     }
 
     /// If the container is a fork, replaces its template and the other forks. Those in use finish their calls first.
-    #[doc(hidden)]
     pub fn replace_template(&self) {
         if let (Owner::Pool(slot), Some(template)) = (&self.owner, self.template()) {
             slot.pools.replace_template(template);
@@ -169,20 +166,17 @@ impl Lease {
     }
 
     /// The [generation](crate::PoolId::generation) of its pool, if it has one.
-    #[doc(hidden)]
     pub fn generation(&self) -> Option<u64> {
         let (Owner::Pool(slot) | Owner::WarmUp(slot)) = &self.owner else { return None };
         Some(slot.pool.lock().spec.id.generation)
     }
 
     /// Whether the container ends with the lease.
-    #[doc(hidden)]
     pub fn is_unpooled(&self) -> bool {
         matches!(self.owner, Owner::Lease { .. })
     }
 
     /// Looks after the initialized container between its calls: `output` gets what it writes, and its exit removes it.
-    #[doc(hidden)]
     pub async fn watch_idle(&mut self, output: OutputSink) {
         let (Owner::Pool(slot) | Owner::WarmUp(slot)) = &self.owner else { return };
         let (pools, spec, id) = (Arc::downgrade(&slot.pools.inner), Arc::clone(&slot.pool.lock().spec), slot.id);
@@ -196,7 +190,6 @@ impl Lease {
     }
 
     /// Tells the pool that the next call has been made by another activation.
-    #[doc(hidden)]
     pub fn begin_child(&self, parentage: Parentage) {
         if let Owner::Pool(Slot { pool, id, since: Some((began, _)), .. }) = &self.owner {
             pool.lock().child_began(*id, *began, parentage);
@@ -205,7 +198,6 @@ impl Lease {
 
     /// Tells the pool that a call has ended. Returns the container's CPU time since the previous lap, unless it is not
     /// measured or is left to a later call.
-    #[doc(hidden)]
     pub fn end_call(&self) -> Option<CpuLap> {
         let (meter, now) = (self.container.cpu_meter(), Instant::now());
         let Owner::Pool(slot) = &self.owner else { return Some(meter?.end_call(false, now)?.0) };
@@ -215,7 +207,6 @@ impl Lease {
     }
 
     /// Whether the container has answered its last call too soon for its resources to have changed much.
-    #[doc(hidden)]
     pub fn was_quick(&self) -> bool {
         self.connection.as_ref().and_then(ProxyConnection::last_run).is_some_and(|took| took < QUICK_CALL)
     }
@@ -224,7 +215,6 @@ impl Lease {
     ///
     /// As in OpenWhisk's `ContainerProxy.scala`, a container may be reused after a success or an application error, but
     /// not after a developer or platform error.
-    #[doc(hidden)]
     pub fn release(mut self) {
         let Owner::Pool(slot) = &self.owner else { return };
         let (live, now) = (self.live.take().expect(PRESENT), Instant::now());
@@ -244,7 +234,6 @@ impl Lease {
 
     /// Whether the holder may use the container for more work without releasing it: no work waits in its pool, its turn lasts,
     /// and no other pool needs its core or has a better claim on its memory.
-    #[doc(hidden)]
     pub fn may_continue(&self) -> bool {
         let Owner::Pool(Slot { pools, pool: reference, id, .. }) = &self.owner else { return false };
         let pool = reference.lock();
@@ -257,7 +246,6 @@ impl Lease {
     }
 
     /// Tells the pool that work which was queued for it has resolved to another, as its remaining work may do too.
-    #[doc(hidden)]
     pub fn report_outdated(&self) {
         if let Owner::Pool(slot) = &self.owner {
             slot.pools.update_pool(&slot.pool, Pool::refresh_terms);

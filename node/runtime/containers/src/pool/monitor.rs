@@ -46,7 +46,6 @@ impl Pools {
     }
 
     /// Whether work waits that only the stop of a worker of the pool `id` would let start.
-    #[doc(hidden)]
     pub fn is_worker_in_the_way(&self, id: &PoolId) -> bool {
         self.has_queue() && self.decide(|admission| admission.is_worker_in_the_way(id))
     }

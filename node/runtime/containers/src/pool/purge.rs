@@ -10,7 +10,6 @@ const APP_GRACE: Duration = Duration::from_secs(2);
 
 impl Pools {
     /// Begins to end the containers and templates of some pools. A function's container finishes its calls first.
-    #[doc(hidden)]
     pub fn purge(&self, is_wanted: impl Fn(&PoolId) -> bool) {
         self.restart_pools(&is_wanted);
         for entry in self.inner.census.select(&is_wanted) {
@@ -23,7 +22,6 @@ impl Pools {
 
     /// The containers of some pools, including those that are starting or stopping. It is 0 only if all are gone, with
     /// their templates.
-    #[doc(hidden)]
     pub fn count_containers(&self, is_wanted: impl Fn(&PoolId) -> bool) -> usize {
         let mut planned = 0;
         self.inner.actors.for_each_pool(|pool| {

@@ -21,20 +21,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Pools {
     /// The pools that have containers, requests or a minimum.
-    #[doc(hidden)]
     pub fn specs(&self) -> Vec<Arc<PoolSpec>> {
         self.inner.admission.lock().pool_specs()
     }
 
     /// The containers of an obsolete `id` are the first to be reclaimed, and stop soon after their last call.
-    #[doc(hidden)]
     pub fn set_obsolete(&self, id: &PoolId, is_obsolete: bool) {
         self.decide(|admission| admission.set_obsolete(id, is_obsolete));
     }
 
     /// Replaces the containers of the function `action`, in all its versions and invoking namespaces. Those in use finish
     /// their calls first. Returns their number.
-    #[doc(hidden)]
     pub fn restart(&self, action: &FullyQualifiedName) -> usize {
         self.restart_pools(|id| id.action == *action && id.workload == Workload::Function)
     }
@@ -53,7 +50,6 @@ impl Pools {
     }
 
     /// Destroys the containers that are marked as obsolete.
-    #[doc(hidden)]
     pub async fn remove_obsolete(&self) {
         if self.decide(NodeAdmission::remove_obsolete) {
             self.wait_for_destructions().await;
@@ -62,7 +58,6 @@ impl Pools {
 
     /// A callback for the backend, which begins to pause one container that has been idle since its argument, and returns
     /// whether any pause is in progress. Its reference is weak, because the pools own the backend.
-    #[doc(hidden)]
     pub fn pause_idle_callback(&self) -> Box<dyn Fn(Instant) -> bool + Send + Sync> {
         let weak = Arc::downgrade(&self.inner);
         Box::new(move |cutoff| {
@@ -72,7 +67,6 @@ impl Pools {
     }
 
     /// Evicts up to `count` paused containers, beginning with the least valuable, and returns their number.
-    #[doc(hidden)]
     pub async fn evict_paused(&self, count: usize) -> usize {
         let evicted = self.decide(|admission| admission.evict_paused(count));
         if evicted > 0 {
@@ -83,7 +77,6 @@ impl Pools {
 
     /// Begins to destroy obsolete, prewarmed and paused containers that are charged `bytes` together. Returns false if
     /// there are none.
-    #[doc(hidden)]
     pub fn reclaim_memory(&self, bytes: u64) -> bool {
         self.decide(|admission| admission.reclaim(bytes))
     }

@@ -87,7 +87,6 @@ impl SourceAddresses {
 impl Pools {
     /// Notes that an invocation has arrived from `peer`. Returns the [`Container::source_address`] of its sender, and
     /// its parentage as a blocking call.
-    #[doc(hidden)]
     pub async fn note_call_from(&self, peer: SocketAddr) -> (IpAddr, Parentage) {
         match self.inner.addresses.find(peer).await {
             Some((source, sender)) => (source, sender.note_call().unwrap_or_default()),
@@ -96,7 +95,6 @@ impl Pools {
     }
 
     /// Whether the activation `parent` runs on this node.
-    #[doc(hidden)]
     pub fn runs_parent(&self, parent: Option<ParentId>) -> bool {
         self.inner.counters.parents.contains(parent)
     }

@@ -59,7 +59,6 @@ pub(super) enum Responder {
 
 impl Pools {
     /// The warm path: leases a container of `id`. Returns `None` if there is none, or if admission must decide.
-    #[doc(hidden)]
     pub fn lease_warm(&self, id: &PoolId) -> Option<Lease> {
         let taken =
             self.inner.actors.with_pool(id, |pool| pool.take_warm(Instant::now()).map(|it| (pool.reference(), it)));
@@ -70,13 +69,11 @@ impl Pools {
     }
 
     /// Queues work for which the current task waits.
-    #[doc(hidden)]
     pub fn enqueue(&self, request: Request) -> QueuedCall {
         let ((reply, answer), since) = (oneshot::channel(), request.entry.since);
         QueuedCall { pools: self.clone(), place: self.submit(request, Responder::Call(reply)), answer, since }
     }
 
-    #[doc(hidden)]
     pub fn enqueue_stored(&self, request: Request, work: Box<dyn StoredWork>) {
         self.submit(request, Responder::Stored(work));
     }
@@ -85,7 +82,6 @@ impl Pools {
     ///
     /// # Errors
     /// [`AcquireError`]; nothing ran.
-    #[doc(hidden)]
     pub async fn lease_here(
         &self,
         spec: PoolSpec,
@@ -118,7 +114,6 @@ impl Pools {
     }
 
     /// Drops all stored work from the queues, because this process will not start it.
-    #[doc(hidden)]
     pub fn remove_stored(&self) {
         let mut removed = Vec::new();
         self.inner.actors.for_each_pool(|pool| {
@@ -129,7 +124,6 @@ impl Pools {
     }
 
     /// Visits every pool.
-    #[doc(hidden)]
     pub fn stored_backlogs(&self) -> Vec<StoredBacklog> {
         let mut found: Vec<(StoredBacklog, Option<Arc<dyn Router>>)> = Vec::new();
         self.inner.actors.for_each_pool(|pool| {

@@ -10,7 +10,6 @@ use std::process::ExitCode;
 
 mod busy_poll;
 pub(crate) mod connection;
-#[doc(hidden)]
 pub mod error_mask;
 pub mod outcome;
 pub mod proxy_client;

@@ -150,7 +150,6 @@ impl ProxyConnection {
     }
 
     /// Omits the headers that Whisp's own launchers ignore, so that they recognize a call by its first bytes.
-    #[doc(hidden)]
     #[must_use]
     pub fn to_launcher(self) -> Self {
         Self { headers: "", ..self }

@@ -100,7 +100,6 @@ impl Sandbox {
     ///
     /// # Errors
     /// Without a sandbox, or if too little memory remains. The payload keeps its limit.
-    #[doc(hidden)]
     pub async fn host_forks(&mut self) -> io::Result<Arc<ForkHost>> {
         let Some(Kind::Prepared(sandbox)) = &self.kind else { return Err(io::ErrorKind::Unsupported.into()) };
         let (cgroup, memory) = (sandbox.cgroup.clone(), self.memory);

@@ -39,7 +39,6 @@ impl PayloadExit {
     }
 }
 
-#[doc(hidden)]
 impl Sandbox {
     /// The end of the spawned or joined payload. Only one task may wait for it, because it shares the sandbox's descriptor.
     pub fn payload_exit(&self) -> Option<PayloadExit> {

@@ -15,7 +15,6 @@ const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(100);
 const MAX_UNFLUSHED: u64 = 1 << 20;
 
 /// What a suspended container takes from its host.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
     /// In bytes.
@@ -63,19 +62,16 @@ impl Sandbox {
     ///
     /// # Errors
     /// If the processes do not resume within 2 s.
-    #[doc(hidden)]
     pub async fn thaw_to_stop(&self) -> io::Result<()> {
         self.set_frozen(false).await
     }
 
     /// The size of its scratch disk. `None` if its files are in memory.
-    #[doc(hidden)]
     pub fn scratch_disk(&self) -> Option<ByteSize> {
         self.scratch()?.size()
     }
 
     /// Gives up the scratch space of a container that runs no user code until [`Sandbox::reserve_scratch`].
-    #[doc(hidden)]
     pub fn release_scratch(&self) {
         if let Some(scratch) = self.scratch() {
             scratch.release();
@@ -87,7 +83,6 @@ impl Sandbox {
     ///
     /// # Errors
     /// `StorageFull` if the host's disk no longer has room for it.
-    #[doc(hidden)]
     pub async fn reserve_scratch(&self) -> io::Result<()> {
         let Some(scratch) = self.scratch() else { return Ok(()) };
         let reserved = tokio::time::timeout(std::time::Duration::ZERO, scratch.reserve()).await;
@@ -98,7 +93,6 @@ impl Sandbox {
     ///
     /// # Errors
     /// Without a memory cgroup, or if its processes still run.
-    #[doc(hidden)]
     pub async fn usage(&self) -> io::Result<Usage> {
         let cgroup = self.cgroup().ok_or(io::ErrorKind::NotConnected)?;
         let init = if let Some(Kind::Prepared(sandbox)) = &self.kind { Some(sandbox.pid) } else { None };
@@ -109,7 +103,6 @@ impl Sandbox {
     ///
     /// # Errors
     /// If the limit cannot be set, or a process has been killed for exceeding it.
-    #[doc(hidden)]
     pub fn set_memory_limit(&self, bytes: u64) -> io::Result<()> {
         self.cgroup().ok_or(io::ErrorKind::NotConnected)?.resize(bytes)?;
         if self.killed_for_memory() { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }

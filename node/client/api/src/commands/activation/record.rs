@@ -111,7 +111,6 @@ impl Activation {
     }
 
     /// Whether it is the record of a request that an app has answered itself.
-    #[doc(hidden)]
     pub fn is_response_of_app(&self) -> bool {
         let has_answered = self.response.success || self.response.status == "application error";
         has_answered && self.annotation(protocol::call_stats::APP_REQUEST).is_some()

@@ -43,7 +43,6 @@ struct Printed {
 
 /// Follows the lines of the key's namespace that are not in records yet, or never will be.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct LiveLogs {
     selection: Selection,
     start: Start,

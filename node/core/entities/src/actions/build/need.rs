@@ -59,7 +59,6 @@ impl Entities {
     ///
     /// # Errors
     /// If the request has a build setting that cannot take effect.
-    #[doc(hidden)]
     pub async fn needs_build(
         &self,
         name: &FullyQualifiedName,
@@ -113,7 +112,6 @@ impl Entities {
 
     /// # Errors
     /// If the cluster may have a node that does not know built actions.
-    #[doc(hidden)]
     pub fn check_build_level(&self) -> Result<(), EntityError> {
         Ok(self.0.groups.require_level(FeatureLevel::V3, "Builds need")?)
     }

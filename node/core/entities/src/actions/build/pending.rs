@@ -67,7 +67,6 @@ impl Entities {
     ///
     /// # Errors
     /// Most of those of [`Self::put_version`], or a build secret that does not exist.
-    #[doc(hidden)]
     pub async fn check_build(
         &self,
         candidate: Candidate,

@@ -120,7 +120,6 @@ impl Entities {
     ///
     /// # Errors
     /// [`BuildError`]
-    #[doc(hidden)]
     #[boxed]
     pub async fn build(
         &self,
@@ -200,7 +199,6 @@ impl Entities {
 
     /// # Errors
     /// Those of [`Self::put_version`], or the namespace has lost its last user.
-    #[doc(hidden)]
     pub async fn store_build(
         &self,
         build: FinishedBuild,

@@ -28,7 +28,6 @@ const RETENTION_MS: u64 = 7 * 86_400_000;
 const APP_PREFIX: &str = "app-";
 
 /// A person or a CI job, as an identity provider knows it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Person {
     /// The operator's name for the provider.

@@ -172,7 +172,6 @@ impl Endpoint {
 
 /// Whether every webhook passes the header `name`. Others may hold credentials, which must not reach the trigger's
 /// record.
-#[doc(hidden)]
 pub fn is_standard_header(name: &str) -> bool {
     ["content-type", "user-agent", "idempotency-key", "webhook-id", "svix-id"].contains(&name)
         || ["x-github-", "x-slack-retry-"].iter().any(|prefix| name.starts_with(prefix))

@@ -109,7 +109,6 @@ impl Toolchains {
     ///
     /// # Errors
     /// If the store cannot be read.
-    #[doc(hidden)]
     #[boxed]
     pub async fn lost_kinds(&self) -> Result<BTreeSet<String>, String> {
         let (host, store) = (Arc::clone(&self.host), Arc::clone(&self.store));
@@ -122,7 +121,6 @@ impl Toolchains {
 
     /// Replaces the interpreters of the `needed` kinds, and releases the other replacements after `keep_unused`.
     /// Returns whether a download failed.
-    #[doc(hidden)]
     #[boxed]
     pub async fn keep_replacements(&self, needed: &BTreeSet<String>) -> bool {
         let mut failures = Vec::new();

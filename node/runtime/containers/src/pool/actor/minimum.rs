@@ -44,7 +44,6 @@ impl Pools {
     ///
     /// They are started with memory that no call needs, and any call may evict them once no other container is idle,
     /// even while they are being created or initialized.
-    #[doc(hidden)]
     pub fn set_minimum(&self, spec: &PoolSpec, count: usize, initializer: Arc<dyn Initializer>) {
         self.inner.actors.with_actor(self, &spec.id, |queue, actor| {
             // A minimum keeps the pool, and so the actor, until the message arrives.
@@ -54,19 +53,16 @@ impl Pools {
     }
 
     /// How often the containers of the minimum of `id` have failed to start or to stay up, since one last stayed up.
-    #[doc(hidden)]
     pub fn minimum_failures(&self, id: &PoolId) -> u32 {
         self.inner.actors.with_pool(id, |pool| pool.minimum_failures).unwrap_or(0)
     }
 
     /// Whether a container of the minimum of `id` has stayed up since the last failure. It is false for a new pool.
-    #[doc(hidden)]
     pub fn is_minimum_stable(&self, id: &PoolId) -> bool {
         self.inner.actors.with_pool(id, |pool| pool.is_minimum_stable).unwrap_or(false)
     }
 
     /// The containers of `id` that are initializing, initialized or in use.
-    #[doc(hidden)]
     pub fn warm_count(&self, id: &PoolId) -> usize {
         self.inner.actors.with_pool(id, |pool| pool.warm_containers()).unwrap_or(0)
     }

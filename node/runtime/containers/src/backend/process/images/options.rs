@@ -54,7 +54,6 @@ pub struct ImageOptions {
     pub credentials: Option<PathBuf>,
     pub egress: Egress,
     /// Otherwise only uploaded images run.
-    #[doc(hidden)]
     pub uses_registries: bool,
 }
 
