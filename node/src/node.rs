@@ -80,9 +80,6 @@ const MIN_CLUSTER_DELAY: Duration = Duration::from_secs(2);
 /// Time for the runtime to deliver a signal that has already arrived.
 const SIGNAL_DELIVERY: Duration = Duration::from_millis(10);
 
-/// The log target of every feature's `start`.
-const STARTUP_LOG_TARGET: &str = "node::node::startup";
-
 /// What every feature's `start` can build on.
 struct Shared<'a> {
     /// With the cluster's settings as of the start. `cluster.settings` follows those that change.

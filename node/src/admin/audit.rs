@@ -15,7 +15,6 @@ use serde_json::Value;
 use whisp_admin_api::ADMIN_TOKEN_PREFIX;
 use whisp_cluster::audit::{Actor, acting};
 
-const LOG_TARGET: &str = "node::audit";
 /// The logged parameters are cut to this many characters.
 const MAX_PARAMETERS: usize = 1024;
 /// Values with a longer run of letters and digits may hold a key, which has 64.
@@ -51,7 +50,7 @@ pub(super) fn identify_local(connection: &dyn Any, data: &mut Extensions) {
 }
 
 pub(super) fn invalid_token(client: IpAddr) {
-    tracing::warn!(target: LOG_TARGET, from = %client, outcome = %"denied", "admin request with an invalid token");
+    tracing::warn!(target: whisp_cluster::audit::TARGET, from = %client, outcome = %"denied", "admin request with an invalid token");
 }
 
 /// The middleware of all admin routes. Makes the [`Caller`] available to handlers as request data.
@@ -100,7 +99,7 @@ impl Drop for Line {
         };
         let Self { caller: Caller { who, from }, action, parameters, status } = self;
         let status = status.map(|status| status.as_u16());
-        tracing::info!(target: LOG_TARGET, %who, %from, action, %parameters, %outcome, status, "admin request");
+        tracing::info!(target: whisp_cluster::audit::TARGET, %who, %from, action, %parameters, %outcome, status, "admin request");
     }
 }
 

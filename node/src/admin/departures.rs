@@ -8,8 +8,6 @@ use whisp_public_api::bodies::dependents::{Dependent, Dependents, Kind, Reason};
 use super::{AdminState, Answer, BlockUser, DeleteUser};
 use crate::dependents::DepartureCheck;
 
-const LOG_TARGET: &str = "node::admin";
-
 /// What [`delete`] would lose, and the warnings that it would return.
 pub(super) async fn dependents(admin: Data<AdminState>, request: Query<DeleteUser>) -> Answer<Dependents> {
     let (subject, namespace) = (request.subject.trim(), request.namespace.as_deref());
@@ -49,7 +47,7 @@ fn check<'a>(admin: &'a AdminState, subject: &'a str, departure: Departure) -> D
 
 fn report(subject: &str, warnings: Vec<String>) -> Json<Departed> {
     for warning in &warnings {
-        tracing::warn!(target: LOG_TARGET, subject, warning, "feeds or keys stop with their user");
+        tracing::warn!(subject, warning, "feeds or keys stop with their user");
     }
     Json(Departed { warnings })
 }

@@ -9,8 +9,6 @@ use whisp_sandbox::{Access, ProxyRelay, SandboxConfig};
 use super::NodeError;
 use crate::config::NodeConfig;
 
-const LOG_TARGET: &str = "node::proxy";
-
 pub(super) fn start(config: &NodeConfig, api_addr: SocketAddr, work: &Runtime) -> Result<Egress, NodeError> {
     install_proxy(config, work)?;
     let mut sandbox = SandboxConfig::new(config.data_dir.join("egress"), api_addr.port());
@@ -44,11 +42,11 @@ pub(super) async fn with_proxy_closed(config: &NodeConfig) -> Result<NodeConfig,
 
 fn install_proxy(config: &NodeConfig, work: &Runtime) -> Result<(), NodeError> {
     for warning in &config.egress.proxy_warnings {
-        tracing::warn!(target: LOG_TARGET, "{warning}");
+        tracing::warn!("{warning}");
     }
     let proxy = match config.process.network.proxy.clone() {
         Some(proxy) => {
-            tracing::info!(target: LOG_TARGET, %proxy, "outbound HTTP uses a proxy");
+            tracing::info!(%proxy, "outbound HTTP uses a proxy");
             let _runtime = work.enter();
             let relay = ProxyRelay::for_node(proxy).map_err(NodeError::io("cannot start the relay to the proxy"))?;
             ProcessProxy::Node(relay)

@@ -22,9 +22,7 @@ use whisp_invoke::{
     logs::AppLogs,
 };
 
-use super::{
-    NodeError, STARTUP_LOG_TARGET, Shared, backends, catalog, joining::Joined, session, telemetry, toolchains,
-};
+use super::{NodeError, Shared, backends, catalog, joining::Joined, session, telemetry, toolchains};
 use crate::{api::Builds, config::ApiHost, metrics};
 
 /// Why a data node does not build a deployment that it could not pass on.
@@ -235,7 +233,7 @@ fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Ba
     task::spawn_on(work, ObsoleteContainers::run(invoker.clone()));
     let lost = cluster.lost;
     if lost > 0 {
-        tracing::info!(target: STARTUP_LOG_TARGET, lost, "activations interrupted by the restart were recorded as lost");
+        tracing::info!(lost, "activations interrupted by the restart were recorded as lost");
     }
     let inbox = cluster.inbox.clone();
     loops::ASSIGNED_WORK.spawn(work, invoker.clone(), move |invoker| invoker.take_over(inbox.clone()));

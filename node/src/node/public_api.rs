@@ -11,9 +11,7 @@ use actix_web::dev::Server;
 use rustix::net;
 use whisp_invoke::activations::query::Activations;
 
-use super::{
-    NodeError, STARTUP_LOG_TARGET, Shared, dashboard, execution::Execution, features::Features, sockets, tls::Tls,
-};
+use super::{NodeError, Shared, dashboard, execution::Execution, features::Features, sockets, tls::Tls};
 use crate::{
     admin::{AdminState, remote::Remote, tls::TlsSource},
     api::{self, ActivationStats, ApiState, DashboardListener, Listeners, Services, Serving, TlsListener},
@@ -47,7 +45,7 @@ pub(super) fn listen_plain(shared: &Shared<'_>, bound: OwnedFd) -> Result<Vec<Tc
                 return Err(NodeError::ActionsAddressTaken { address, source });
             }
             Err(error) if api_host.ip().is_loopback() => {
-                tracing::warn!(target: STARTUP_LOG_TARGET, %error, "actions cannot call the API");
+                tracing::warn!(%error, "actions cannot call the API");
             }
             Err(error) => return Err(error),
         }

@@ -29,8 +29,6 @@ use self::{
 use super::execution::Execution;
 use crate::disk_meter::DiskMeter;
 
-const LOG_TARGET: &str = "node::reclaim";
-
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk that stays low gets a pass this often, or once it has lost another [`REPEAT_BYTES`].
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,7 +79,7 @@ async fn run(disk: &mut NodeDisk, receiver: &mut mpsc::Receiver<SpaceRequest>) {
         let freed_mb = free_after.saturating_sub(free) >> 20;
         if freed_mb > 0 || evicted_containers > 0 {
             let free_mb = free_after >> 20;
-            tracing::info!(target: LOG_TARGET, freed_mb, free_mb, evicted_containers, "reclaimed disk space");
+            tracing::info!(freed_mb, free_mb, evicted_containers, "reclaimed disk space");
         }
         for request in requests {
             // The requester may have timed out.

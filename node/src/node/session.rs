@@ -7,7 +7,7 @@ use whisp_base::background::loops;
 use whisp_cluster::{raft::Groups, sessions::lifecycle};
 use whisp_invoke::Invoker;
 
-use super::{STARTUP_LOG_TARGET, Shared};
+use super::Shared;
 
 /// The returned token stops the renewal.
 pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker) -> CancellationToken {
@@ -26,14 +26,10 @@ async fn renew_session(groups: Groups, invoker: Invoker, name: String, session_r
     let forever = async {
         loop {
             lifecycle::expired(&groups).await;
-            tracing::warn!(
-                target: STARTUP_LOG_TARGET,
-                "session expired; other nodes take over the activations accepted by this node"
-            );
+            tracing::warn!("session expired; other nodes take over the activations accepted by this node");
             invoker.end_session();
             while let Err(error) = lifecycle::next(&groups, &name).await {
                 tracing::error!(
-                    target: STARTUP_LOG_TARGET,
                     %error,
                     "failed to open a session; accepting no activations until a retry succeeds"
                 );

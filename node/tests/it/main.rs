@@ -17,7 +17,6 @@ mod http;
 mod invoke;
 mod large_payloads;
 mod limits;
-mod log_targets;
 mod metrics;
 mod openapi;
 mod packages;

@@ -3,7 +3,7 @@
 //! over its admin socket.
 //!
 //! On its own, this crate is the client. The server adds the socket and commands such as `whisp start` by implementing
-//! [`server::Server`]. Public items exist for the server and are not a stable interface.
+//! [`server::Server`].
 //!
 //! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed. The commands for
 //! namespaces use those of `wsk`.

@@ -27,6 +27,9 @@ use whisp_base::{clock, task};
 
 use crate::raft::{Groups, PROPOSE_TIMEOUT, ProposeError, auditor::Auditor};
 
+/// The log target of the lines that an operator keeps as an audit log.
+pub const TARGET: &str = "node::audit";
+
 /// Entries kept in each trail.
 const KEPT: usize = 10_000;
 /// A node trims a trail before its first write to it, and again after this many.

@@ -16,8 +16,6 @@ use hmac::{Hmac, Mac};
 use rand::RngCore;
 use sha2::Sha256;
 
-const LOG_TARGET: &str = "node::cluster::data_key";
-
 const FILE: &str = "data.key";
 /// First part of the file's only line; the second is the key in hexadecimal digits.
 const HEADER: &str = "whisp-data-key-1 ";
@@ -76,7 +74,7 @@ impl DataKey {
             if mode & 0o007 != 0 || file.set_permissions(Permissions::from_mode(mode & 0o700)).is_err() {
                 return Err(DataKeyError::Exposed { path, mode });
             }
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), "the data key was accessible to its group; revoked that access");
+            tracing::warn!(path = %path.display(), "the data key was accessible to its group; revoked that access");
         }
         Self::read(data_dir)
     }

@@ -32,8 +32,6 @@ use crate::{
     raft::{Groups, reads::SESSION_TIMEOUT},
 };
 
-const LOG_TARGET: &str = "node::cluster::health";
-
 /// The interval between probes of a link.
 const TICK: Duration = Duration::from_secs(1);
 /// Longer on slow links.
@@ -215,7 +213,7 @@ impl HealthMonitor {
             // A process that is starting.
             Err(PeerError::Unserved(_)) if peer.process.is_some() => *peer = ProbedPeer::default(),
             Err(PeerError::Unserved(_)) => {}
-            Err(error) => tracing::debug!(target: LOG_TARGET, %node, %error, "probe failed"),
+            Err(error) => tracing::debug!(%node, %error, "probe failed"),
         }
         peer.answers_without_gossip = if gossip.is_some() { peer.answers_without_gossip + 1 } else { 0 };
         self.members.relay_gossip(node, gossip);
@@ -309,19 +307,19 @@ impl HealthMonitor {
         let here = after.here;
         for node in self.peers.keys().filter(|node| !after.down.contains(node)) {
             match [before, after].map(|health| health.link(here, *node) >= LinkState::Unstable) {
-                [false, true] => tracing::warn!(target: LOG_TARGET, %node, "the link to a running peer is down"),
-                [true, false] => tracing::info!(target: LOG_TARGET, %node, "the link to a peer works again"),
+                [false, true] => tracing::warn!(%node, "the link to a running peer is down"),
+                [true, false] => tracing::info!(%node, "the link to a peer works again"),
                 _ => {}
             }
         }
         match [before, after].map(|health| health.faults.contains(&(here, MemberFault::SlowDisk))) {
-            [false, true] => tracing::warn!(target: LOG_TARGET, "this node's disk is too slow for the Raft timers"),
-            [true, false] => tracing::info!(target: LOG_TARGET, "this node's disk is fast enough again"),
+            [false, true] => tracing::warn!("this node's disk is too slow for the Raft timers"),
+            [true, false] => tracing::info!("this node's disk is fast enough again"),
             _ => {}
         }
         match [before, after].map(|health| health.disk(here) == DiskState::Hanging) {
-            [false, true] => tracing::error!(target: LOG_TARGET, "this node's disk hangs"),
-            [true, false] => tracing::info!(target: LOG_TARGET, "this node's disk works again"),
+            [false, true] => tracing::error!("this node's disk hangs"),
+            [true, false] => tracing::info!("this node's disk works again"),
             _ => {}
         }
     }

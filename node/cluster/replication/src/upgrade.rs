@@ -30,8 +30,6 @@ use crate::{
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting, level::raise_data_version},
 };
 
-const LOG_TARGET: &str = "node::cluster::upgrade";
-
 /// Timeout of a call to one member. Preparing includes an fsync.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the commit of the level, and of each shard's level, is retried after conflicts and transient errors.
@@ -200,7 +198,7 @@ impl Groups {
         };
         let committed = matches!(self.propose_meta(MetaCommand::Write(txn)).await?, MetaReply::Written { .. });
         if committed {
-            tracing::info!(target: LOG_TARGET, level = %FeatureLevel::NEWEST, "raised the cluster's feature level");
+            tracing::info!(level = %FeatureLevel::NEWEST, "raised the cluster's feature level");
         }
         self.up_to_date(PROPOSE_TIMEOUT).await?;
         Ok(committed)

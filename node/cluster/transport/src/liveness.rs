@@ -59,8 +59,6 @@ use crate::{
     keyring::Keyring,
 };
 
-const LOG_TARGET: &str = "node::cluster::members";
-
 /// The main gossip key. Its value is an encoded [`NodeNews`] in base64. A new format needs a new key, published
 /// alongside this one until no node reads this one.
 const STATE_KEY: &str = "news.1";
@@ -372,7 +370,7 @@ impl Inner {
                                 },
             };
             // Only a bug in chitchat leads here. Restart, or this node would stay isolated.
-            tracing::error!(target: LOG_TARGET, %error, "gossip stopped unexpectedly; restarting");
+            tracing::error!(%error, "gossip stopped unexpectedly; restarting");
             sleep(SEARCH_EVERY).await;
             identity.generation += 1;
         }
@@ -448,8 +446,8 @@ impl Inner {
         let is_outlier = loses_packets && (lossy_peers == 0 || 2 * (lossy_peers + 1) <= peers.len());
         *self.peer_conditions.lock() = peers;
         match (self.conditions.borrow().loses_packets, loses_packets) {
-            (false, true) => tracing::warn!(target: LOG_TARGET, "this node's links to its peers lose packets"),
-            (true, false) => tracing::info!(target: LOG_TARGET, "this node's links no longer lose packets"),
+            (false, true) => tracing::warn!("this node's links to its peers lose packets"),
+            (true, false) => tracing::info!("this node's links no longer lose packets"),
             _ => {}
         }
         self.change_conditions(|shown| Conditions { loses_packets, ..shown });

@@ -46,8 +46,6 @@ use super::{
 /// The parameter in which a sequence shows its components.
 pub(crate) const COMPONENTS_PARAMETER: &str = "_actions";
 
-const LOG_TARGET: &str = "node::entities::actions";
-
 /// Maximum attempts for a write whose package, or the voter set that stored its code, changes before it is applied.
 const TRIES: usize = 5;
 
@@ -312,7 +310,6 @@ impl Entities {
                 // An action with unreadable code must still be deletable.
                 Err(error) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         action = %name,
                         %error,
                         "failed to read code of the action being deleted"

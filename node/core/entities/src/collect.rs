@@ -28,8 +28,6 @@ pub use self::{
 };
 use super::{DiskUse, Entities, EntityError, uploads};
 
-const LOG_TARGET: &str = "node::entities::collect";
-
 const PERIOD: Duration = Duration::from_secs(3600);
 /// How often a low disk gets a full pass. It also finds the blobs of failed writes, which change no entity.
 pub const LOW_DISK_RESCAN: Duration = Duration::from_secs(60);
@@ -92,10 +90,10 @@ impl BlobCollector {
             Ok(removed) => {
                 self.listed = Some((changes, Instant::now()));
                 if removed > 0 {
-                    tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs");
+                    tracing::info!(removed, "removed unreferenced code blobs");
                 }
             }
-            Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to remove unreferenced code blobs"),
+            Err(error) => tracing::warn!(%error, "failed to remove unreferenced code blobs"),
         }
     }
 
@@ -129,17 +127,16 @@ pub async fn run(entities: Entities) {
         ticks.tick().await;
         match entities.collect_code().await {
             Ok(0) => {}
-            Ok(removed) => tracing::info!(target: LOG_TARGET, removed, "removed unreferenced code blobs"),
+            Ok(removed) => tracing::info!(removed, "removed unreferenced code blobs"),
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %error,
                     "failed to remove unreferenced code blobs; retrying in an hour"
                 )
             }
         }
         if let Err(error) = uploads::expire(&entities, clock::unix_ms()).await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to discard expired uploads; retrying in an hour");
+            tracing::warn!(%error, "failed to discard expired uploads; retrying in an hour");
         }
     }
 }

@@ -18,8 +18,6 @@ use crate::{
     transactions::unchanged,
 };
 
-const LOG_TARGET: &str = "node::entities::ingress";
-
 impl Entities {
     /// The settings of the app `name`, as applied on this node.
     ///
@@ -126,7 +124,7 @@ fn read(source: &impl Source, name: &FullyQualifiedName) -> Result<(Option<Revis
 
 fn decode(name: &FullyQualifiedName, bytes: &[u8]) -> Ingress {
     codec::decode(bytes).unwrap_or_else(|error| {
-        tracing::error!(target: LOG_TARGET, app = %name, %error, "failed to decode an app's access; it is private");
+        tracing::error!(app = %name, %error, "failed to decode an app's access; it is private");
         Ingress { access: AppAccess::Private, https_redirect: true }
     })
 }

@@ -15,8 +15,6 @@ use whisp_containers::kinds::BUILTIN;
 
 use super::{Entities, EntityError, cache::ReadCache};
 
-const LOG_TARGET: &str = "node::entities::limits";
-
 /// Namespaces whose limits are kept in memory, roughly.
 const NAMESPACES: usize = 10_000;
 
@@ -71,7 +69,6 @@ impl Entities {
         };
         limits.map(|(limits, _)| limits).unwrap_or_else(|error| {
             tracing::error!(
-                target: LOG_TARGET,
                 %namespace,
                 %error,
                 "failed to read namespace limits; using system limits"

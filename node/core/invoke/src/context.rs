@@ -66,8 +66,6 @@ use crate::{
     usage::{CalledAction, EndedCall, Meter},
 };
 
-const LOG_TARGET: &str = "node::invoke";
-
 /// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
 pub(crate) const ARGUMENT_BYTES: usize = 128 << 20;
 /// The part of that budget that large arguments leave to others. A few long calls could otherwise hold all of it.
@@ -219,8 +217,7 @@ impl Context {
         }
         if !stores && self.config.log_unstored {
             let path = record.annotations.get("path").and_then(|path| path.read::<String>().ok());
-            tracing::info!(target: LOG_TARGET,
-                activation_id = %record.activation_id, namespace = %work.namespace,
+            tracing::info!(activation_id = %record.activation_id, namespace = %work.namespace,
                 action = %path.unwrap_or_else(|| work.action.to_string()), status = response.status.as_str(),
                 response_size = response.size.unwrap_or(0), "the activation is not recorded"
             );

@@ -46,8 +46,6 @@ use crate::{
     lineage::Lineage,
 };
 
-const LOG_TARGET: &str = "node::invoke::flow";
-
 /// Maximum nesting at run time. Validation cannot rule out cycles that concurrent updates or conductors create.
 const MAX_DEPTH: usize = 128;
 
@@ -247,7 +245,7 @@ async fn resolve(
 /// What the innermost frame of `flow` gets in place of the result of `name`, which it cannot resolve.
 pub(crate) fn unresolved_response(flow: &Flow, name: &FullyQualifiedName, error: &EntityError) -> Response {
     let EntityError::Refused(code, text) = error else {
-        tracing::error!(target: LOG_TARGET, action = %name, %error, "failed to read component");
+        tracing::error!(action = %name, %error, "failed to read component");
         return frame::internal_error(&flow.top);
     };
     match (frame::is_sequence(&flow.top), code) {

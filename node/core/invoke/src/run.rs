@@ -60,8 +60,6 @@ use crate::{
     web,
 };
 
-const LOG_TARGET: &str = "node::invoke::run";
-
 /// Maximum containers tried per activation. Dead warm containers do not count, because one event, such as a Docker
 /// engine restart, may have killed them all.
 const ATTEMPTS: usize = 5;
@@ -251,7 +249,6 @@ async fn run_somewhere(
             Attempt::NoScratchSpace { reason } => (reason, false),
         };
         tracing::info!(
-            target: LOG_TARGET,
             activation_id = %work.activation_id,
             container = lease.container.name(),
             %reason,
@@ -262,7 +259,6 @@ async fn run_somewhere(
         lease.destroy();
         if attempts == ATTEMPTS {
             tracing::error!(
-                target: LOG_TARGET,
                 activation_id = %work.activation_id,
                 "no container accepted the activation; giving up"
             );
@@ -283,7 +279,6 @@ async fn halt_key_holder(work: &AcceptedWork, lease: &mut Lease) {
     }
     if let Err(error) = lease.container.halt().await {
         tracing::info!(
-            target: LOG_TARGET,
             activation_id = %work.activation_id,
             %error,
             "failed to halt the container of an ordered activation; it may have exited already"
@@ -381,7 +376,6 @@ async fn attempt(
     let _running = Running::begin(lease, work);
     let run_began_ms = clock::unix_ms();
     tracing::debug!(
-        target: LOG_TARGET,
         activation_id = %work.activation_id,
         action = %work.action,
         container = lease.container.name(),
@@ -441,7 +435,7 @@ async fn attempt(
         RunVerdict::Finished { response, timed_out, keep_container } => {
             times.timed_out = timed_out;
             action.pace.ran(called.elapsed);
-            tracing::debug!(target: LOG_TARGET, activation_id = %work.activation_id, status = response.status.as_str(),
+            tracing::debug!(activation_id = %work.activation_id, status = response.status.as_str(),
                 run_ms = called.elapsed.as_millis() as u64, keep_container, "the activation ended");
             if response.status != ActivationStatus::Success && lease.container.had_memory_kill(response.status).await {
                 return out_of_memory(times, findings);
@@ -483,8 +477,7 @@ fn out_of_memory(times: Times, findings: &mut Findings) -> Attempt {
 /// Fails an activation whose parameter cannot be decrypted; the container is untouched. The fault cannot be attributed,
 /// because an action's author can mark any value as encrypted.
 fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt {
-    tracing::warn!(target: LOG_TARGET,
-        activation_id = %work.activation_id,
+    tracing::warn!(activation_id = %work.activation_id,
         action = %work.action,
         %error,
         "failed to decrypt action parameter"
@@ -497,7 +490,7 @@ fn without_credentials(work: &AcceptedWork, error: &EntityError, times: Times) -
     if let EntityError::Refused(_, cause) = error {
         return refused(cause, times);
     }
-    tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to read bound credentials");
+    tracing::error!(activation_id = %work.activation_id, %error, "failed to read bound credentials");
     let response = failure(ActivationStatus::WhiskError, messages::ACTION_FETCH_ERROR);
     Attempt::Ran { response, times: Times::never_ran(work.received_ms, clock::unix_ms()), reusable: true }
 }

@@ -20,8 +20,6 @@ pub(crate) use self::response::no_container;
 pub use self::wait_reasons::WaitReasons;
 use crate::open_streams::OpenStreams;
 
-const LOG_TARGET: &str = "node::invoke::shortage";
-
 /// A wait for memory that lasts this long is reported like a refusal. An eviction takes less.
 const LONG_WAIT: Duration = Duration::from_secs(3);
 /// How long a shortage is reported after its end, so that a scrape sees it.
@@ -112,7 +110,7 @@ impl LatestShortage {
             .is_none_or(|(at, earlier)| now >= at + RETENTION || shortage.is_deadlock() && !earlier.is_deadlock())
         {
             let cause = shortage.cause(Audience::Operator);
-            tracing::warn!(target: LOG_TARGET, action = %shortage.action, cause, "short of memory for containers");
+            tracing::warn!(action = %shortage.action, cause, "short of memory for containers");
         }
     }
 

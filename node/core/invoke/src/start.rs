@@ -31,8 +31,6 @@ use crate::{
     tasks,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
-
 /// The error for an invocation of an app.
 pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP requests at its URL instead of invocations.";
 
@@ -227,7 +225,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
 }
 
 fn unreadable(work: &AcceptedWork, error: &EntityError) -> Response {
-    tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %error, "failed to read action");
+    tracing::error!(activation_id = %work.activation_id, %error, "failed to read action");
     let text = match error {
         EntityError::Refused(..) | EntityError::Corrupted(_) => messages::ACTION_VERSION_MISMATCH,
         _ => messages::ACTION_FETCH_ERROR,

@@ -39,12 +39,15 @@ use tracing_subscriber::{
 use crate::trace_origin::TraceOrigin;
 use crate::{config::LogFormat, lineage::Lineage};
 
-const LOG_TARGET: &str = "node::telemetry";
-
 /// Environment variable that chooses what is logged, such as `debug` or `info,node::containers=trace`.
 pub const FILTER_VARIABLE: &str = "WHISP_LOG";
 /// Silences noise: openraft logs every election at `info`, and actix logs malformed requests as errors.
 const DEFAULT_FILTER: &str = "info,openraft=error,actix_server=warn,actix_http::h1=off";
+/// The prefixes of this program's targets. A line's target is its module's path, unless it names another.
+const OWN_TARGETS: [&str; 2] = ["node", "whisp_"];
+/// The names in a filter that stand for several crates.
+const ALIASES: [(&str, [&str; 2]); 2] =
+    [("node", OWN_TARGETS), ("node::containers", ["whisp_containers", "whisp_sandbox"])];
 
 /// These log an error for each call that reaches a stopped Raft group, and for each poll of a closed listener.
 const NOISY_WHILE_STOPPING: [&str; 2] = ["openraft::raft::raft_inner", "actix_server::accept"];
@@ -87,7 +90,7 @@ where
     if done.is_ok() {
         std::panic::set_hook(Box::new(|panic| {
             let backtrace = std::backtrace::Backtrace::capture();
-            tracing::error!(target: LOG_TARGET, %panic, %backtrace, "a thread panicked: please report this");
+            tracing::error!(%panic, %backtrace, "a thread panicked: please report this");
             // The hook cannot tell whether the panic will end the process.
             stderr::flush();
         }));
@@ -97,7 +100,19 @@ where
 
 fn filter(value: Option<String>) -> Result<EnvFilter, FilterError> {
     let value = value.filter(|value| !value.trim().is_empty()).unwrap_or_else(|| DEFAULT_FILTER.to_owned());
-    EnvFilter::try_new(&value).map_err(|error| FilterError { value, reason: error.to_string() })
+    EnvFilter::try_new(with_targets(&value)).map_err(|error| FilterError { value, reason: error.to_string() })
+}
+
+/// Replaces each of the [`ALIASES`] among the `directives` of a filter with its targets.
+fn with_targets(directives: &str) -> String {
+    let expand = |directive: &str| {
+        let (name, rest) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+        match ALIASES.iter().find(|(alias, _)| *alias == name.trim()) {
+            Some((_, targets)) => targets.map(|target| format!("{target}{rest}")).join(","),
+            None => directive.to_owned(),
+        }
+    };
+    directives.split(',').map(expand).collect::<Vec<_>>().join(",")
 }
 
 /// The logging context of one request.
@@ -147,12 +162,9 @@ struct WithExtra(EnvFilter);
 
 impl WithExtra {
     fn may_be_extra(metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::DEBUG && metadata.target().starts_with(TARGET_PREFIX)
+        *metadata.level() == Level::DEBUG && OWN_TARGETS.iter().any(|own| metadata.target().starts_with(own))
     }
 }
-
-/// Targets of this program.
-const TARGET_PREFIX: &str = "node::";
 
 impl<S: Subscriber> Layer<S> for WithExtra {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
@@ -282,10 +294,10 @@ mod tests {
             tracing_subscriber::registry().with(filter).with(lines(LogFormat::Text, move || writer.clone(), false));
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let speak = |number: u8| async move {
-            tracing::debug!(target: LOG_TARGET, number, "at debug");
-            tracing::trace!(target: LOG_TARGET, number, "at trace");
+            tracing::debug!(number, "at debug");
+            tracing::trace!(number, "at trace");
             tracing::event!(target: "openraft", Level::DEBUG, number, "of another");
-            tracing::info!(target: LOG_TARGET, number, "at info");
+            tracing::info!(number, "at info");
         };
         tracing::subscriber::with_default(subscriber, || {
             runtime.block_on(speak(1));
@@ -339,10 +351,10 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(lines(format, move || writer.clone(), false));
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         tracing::subscriber::with_default(subscriber, || {
-            runtime.block_on(in_this_transaction(async { tracing::info!(target: LOG_TARGET, "nobody asked") }));
+            runtime.block_on(in_this_transaction(async { tracing::info!("nobody asked") }));
             runtime.block_on(in_transaction(transaction(false), async {
-                tracing::warn!(target: LOG_TARGET, activation_id = "a1", "it failed");
-                let beside = async { tracing::warn!(target: LOG_TARGET, "it failed beside") };
+                tracing::warn!(activation_id = "a1", "it failed");
+                let beside = async { tracing::warn!("it failed beside") };
                 tokio::spawn(in_this_transaction(beside)).await.unwrap();
             }));
         });
@@ -367,6 +379,28 @@ mod tests {
         assert!(outside.ends_with(" nobody asked"), "{outside}");
         assert!(inside.ends_with(r#" it failed activation_id="a1" transid="t\"1""#), "{inside}");
         assert!(beside.ends_with(r#" it failed beside transid="t\"1""#), "{beside}");
+    }
+
+    #[test]
+    fn the_filters_of_the_manual_select_their_lines() {
+        let selected = |value: &str| {
+            let buffer = Buffer::default();
+            let writer = buffer.clone();
+            let lines = lines(LogFormat::Text, move || writer.clone(), false);
+            let subscriber = tracing_subscriber::registry().with(filter(Some(value.into())).unwrap()).with(lines);
+            tracing::subscriber::with_default(subscriber, || {
+                tracing::trace!(target: "whisp_containers::pool", "pool");
+                tracing::trace!(target: "whisp_sandbox::cgroup", "cgroup");
+                tracing::info!(target: whisp_cluster::audit::TARGET, "audit");
+                tracing::debug!("own");
+                tracing::debug!(target: "openraft", "library");
+            });
+            let text = String::from_utf8(buffer.0.lock().clone()).unwrap();
+            text.lines().filter_map(|line| line.rsplit(' ').next()).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(selected("info,node::containers=trace"), "pool cgroup audit");
+        assert_eq!(selected("warn,node::audit=info"), "audit");
+        assert_eq!(selected("node=debug"), "audit own");
     }
 
     #[test]

@@ -16,7 +16,6 @@ use whisp_cluster::peer_clocks::is_clock_confirmed;
 
 use super::{Kv, KvError, failed};
 
-const LOG_TARGET: &str = "node::state::expiry";
 const INTERVAL: Duration = Duration::from_secs(10);
 
 impl Kv {
@@ -34,7 +33,7 @@ impl Kv {
                     self.sweep(shard, sizes.into_iter().map(|(namespace, _)| (namespace, 0)).collect()).await
                 };
                 if let Err(error) = round.await {
-                    tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to delete expired state; will try again");
+                    tracing::warn!(%shard, %error, "failed to delete expired state; will try again");
                 }
             }
             self.keys.set(keys as i64);
@@ -54,7 +53,7 @@ impl Kv {
             let Some(&(last_ms, _)) = expired.last() else { continue };
             is_confirmed = is_confirmed || is_clock_confirmed(&self.groups).await;
             if !is_confirmed {
-                tracing::warn!(target: LOG_TARGET, %shard, "not deleting expired state: peers do not confirm the time");
+                tracing::warn!(%shard, "not deleting expired state: peers do not confirm the time");
                 break;
             }
             let delete = self.reclaim(&namespace, expired.into_iter().map(|(_, key)| key).collect());

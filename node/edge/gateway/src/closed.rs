@@ -25,7 +25,6 @@ use whisp_cluster::entities::{EntityError, decode};
 pub(crate) use self::changes::Change;
 use crate::{Api, Gateway};
 
-const LOG_TARGET: &str = "node::gateway::closed";
 /// Below this level a node of an earlier release may serve the addresses, and their users have not been warned.
 pub const LEVEL: FeatureLevel = FeatureLevel::V8;
 
@@ -107,7 +106,7 @@ impl ClosedTargets {
             Ok(Some(Entity::Package(package))) => package.binding.map(|it| EntityPath::package(it.namespace, it.name)),
             Ok(_) => None,
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %package, %error, "failed to read the package of an API's target");
+                tracing::error!(%package, %error, "failed to read the package of an API's target");
                 None
             }
         }

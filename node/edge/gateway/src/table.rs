@@ -26,8 +26,6 @@ use crate::{
     stored::{StoredApi, split_key},
 };
 
-const LOG_TARGET: &str = "node::gateway::table";
-
 /// An API that is being served.
 pub struct Api {
     pub id: ApiId,
@@ -230,7 +228,7 @@ impl RoutingTable {
                 }
                 MetaChange::Reset => {
                     let loaded = self.load().unwrap_or_else(|error| {
-                        tracing::error!(target: LOG_TARGET, %error, "failed to read the APIs; none is served");
+                        tracing::error!(%error, "failed to read the APIs; none is served");
                         State::default()
                     });
                     self.update(|state| std::mem::replace(state, loaded));
@@ -279,7 +277,7 @@ impl RoutingTable {
             let id = ApiId::new(&namespace, &stored.id);
             Ok(Api { id, namespace, updated_ms: stored.updated_ms, definition, revision })
         };
-        let logged = |error| tracing::error!(target: LOG_TARGET, api = key, %error, "failed to load an API");
+        let logged = |error| tracing::error!(api = key, %error, "failed to load an API");
         compile().map(Arc::new).map_err(logged).ok()
     }
 }
@@ -306,7 +304,7 @@ impl State {
         self.hosts.remove(host);
         match bytes.map(codec::decode::<Claim>) {
             Some(Ok(claim)) => drop(self.hosts.insert(host.to_owned(), claim.into())),
-            Some(Err(error)) => tracing::error!(target: LOG_TARGET, host, %error, "failed to load an app's host name"),
+            Some(Err(error)) => tracing::error!(host, %error, "failed to load an app's host name"),
             None => {}
         }
     }
@@ -315,7 +313,7 @@ impl State {
         self.domains.remove(domain);
         match bytes.map(codec::decode::<Grant>) {
             Some(Ok(grant)) => drop(self.domains.insert(domain.to_owned(), grant.namespace)),
-            Some(Err(error)) => tracing::error!(target: LOG_TARGET, domain, %error, "failed to load a domain"),
+            Some(Err(error)) => tracing::error!(domain, %error, "failed to load a domain"),
             None => {}
         }
     }

@@ -36,8 +36,6 @@ use whisp_cluster::raft::{Groups, ProposeError};
 
 use self::pending::Pending;
 
-const LOG_TARGET: &str = "node::gateway::usage";
-
 /// How long calls are collected before they are stored. A crash loses this much usage.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -132,7 +130,7 @@ impl Recorder {
         self.0.stopping.cancel();
         self.0.tasks.close();
         if drained && tokio::time::timeout(STOP_TIMEOUT, self.0.tasks.wait()).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "stopping with API usage that could not be stored");
+            tracing::warn!("stopping with API usage that could not be stored");
         }
     }
 }
@@ -147,7 +145,7 @@ impl Inner {
                 match self.commit(shard, calls, &began_at).await {
                     Ok(ShardReply::Accepted | ShardReply::Duplicate) => {}
                     outcome => {
-                        tracing::warn!(target: LOG_TARGET, %shard, ?outcome, "failed to store API usage");
+                        tracing::warn!(%shard, ?outcome, "failed to store API usage");
                         self.unrecorded.inc_by(count);
                     }
                 }

@@ -23,8 +23,6 @@ use whisp_egress::Egress;
 
 use self::jwks::SigningKey;
 
-const LOG_TARGET: &str = "node::gateway::issuers";
-
 /// Pause between two downloads for one issuer, however many unknown key ids callers send.
 pub const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// Older keys are refreshed in the background.
@@ -134,7 +132,7 @@ impl Issuers {
             let outcome = timeout(DOWNLOAD_TIMEOUT, download).await;
             let outcome = outcome.unwrap_or_else(|_| Err("the download timed out".to_owned()));
             if let Err(error) = &outcome {
-                tracing::warn!(target: LOG_TARGET, issuer = ?issuer.url, ?error, "failed to load an issuer's keys");
+                tracing::warn!(issuer = ?issuer.url, ?error, "failed to load an issuer's keys");
             }
             state.send_modify(|state| {
                 let now = Instant::now();

@@ -7,7 +7,6 @@ use whisp_cluster::data_key::DataKey;
 
 use crate::{authority::Authority, certificate::Certificate};
 
-const LOG_TARGET: &str = "node::tls";
 /// Clients choose the names, so the cache is bounded. A miss costs about as much as the handshake.
 const MAX_CACHED: usize = 256;
 
@@ -34,8 +33,7 @@ impl OnDemand {
             return Some(cached.clone());
         }
         let issued = self.authority.issue(&self.key, &[host.to_owned()], now);
-        let issued = issued
-            .inspect_err(|error| tracing::warn!(target: LOG_TARGET, host, %error, "failed to issue a certificate"));
+        let issued = issued.inspect_err(|error| tracing::warn!(host, %error, "failed to issue a certificate"));
         let (issued, mut cache) = (issued.ok()?, self.issued.lock());
         if cache.len() >= MAX_CACHED {
             cache.clear();

@@ -18,7 +18,6 @@ use crate::{
     served::{FileSet, Served, expiry_problem},
 };
 
-const LOG_TARGET: &str = "node::tls";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_FILE: u64 = 1 << 20;
 
@@ -63,7 +62,7 @@ impl Files {
         for entry in &mut self.entries {
             let problem = entry.reload(now).err().map(|error| format!("{error}; still serving the previous one"));
             if let Some(problem) = problem.as_ref().filter(|new| entry.problem.as_ref() != Some(new)) {
-                tracing::error!(target: LOG_TARGET, "{problem}");
+                tracing::error!("{problem}");
             }
             entry.problem = problem;
         }
@@ -74,7 +73,7 @@ impl Files {
         for entry in &mut self.entries {
             let warning = expiry_problem(&entry.certificate, now);
             if let Some(warning) = warning.as_ref().filter(|new| entry.warning.as_ref() != Some(new)) {
-                tracing::warn!(target: LOG_TARGET, file = %entry.paths.chain.display(), "{warning}");
+                tracing::warn!(file = %entry.paths.chain.display(), "{warning}");
             }
             entry.warning = warning;
         }
@@ -96,7 +95,7 @@ impl Entry {
             return Err(TlsError::File { path: self.paths.chain.clone(), reason: format!("it {fault}") });
         }
         let (file, expires) = (self.paths.chain.display(), format_time(certificate.not_after));
-        tracing::info!(target: LOG_TARGET, %file, %expires, "certificate reloaded");
+        tracing::info!(%file, %expires, "certificate reloaded");
         (self.certificate, self.contents) = (certificate, contents);
         Ok(())
     }

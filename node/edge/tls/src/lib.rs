@@ -45,8 +45,6 @@ pub use self::{
 };
 use self::{cluster::Cluster, files::Files, managed::Managed, served::Served};
 
-const LOG_TARGET: &str = "node::tls";
-
 /// A node's certificates. Cheap to clone.
 #[derive(Clone)]
 pub struct Certificates {
@@ -87,7 +85,7 @@ impl Certificates {
         served.set_apps_domain(options.apps_domain.clone(), config.acme.as_ref());
         let files = Files::load(&config.files, Arc::clone(&served))?;
         if let Some(problem) = served.apps_problem() {
-            tracing::warn!(target: LOG_TARGET, "{problem}");
+            tracing::warn!("{problem}");
         }
         let builder = ServerConfig::builder_with_provider(certificate::provider().into());
         let mut server_config =

@@ -17,7 +17,6 @@ use crate::{
     served::ManagedSet,
 };
 
-const LOG_TARGET: &str = "node::tls";
 /// One wrong DNS record fails the order of every label, so further problems are only counted.
 const MAX_PROBLEMS: usize = 20;
 
@@ -49,7 +48,7 @@ impl Managed {
                 let delay = if matches!(error, TlsError::NotFinalized(_)) { MAX_SLEEP } else { RETRY_DELAY };
                 let problem = format!("cannot update the certificates from ACME and the cluster's CA: {error}");
                 if !previous.problems.contains(&problem) {
-                    tracing::warn!(target: LOG_TARGET, "{problem}");
+                    tracing::warn!("{problem}");
                 }
                 (ManagedSet { problems: vec![problem], ..previous }, delay)
             }

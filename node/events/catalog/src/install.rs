@@ -27,8 +27,6 @@ pub use self::plan::Deleted;
 use self::plan::{Edition, Installed, Plan};
 use crate::packages;
 
-const LOG_TARGET: &str = "node::catalog";
-
 /// How long startup waits. It has just reached a quorum, so this expires only if the quorum is lost again.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
@@ -67,7 +65,7 @@ async fn install_when_finalized(groups: &Groups, deleted: Deleted) {
     }
     let mut backoff = BACKOFF;
     while let Err(error) = reconcile(groups, deleted).await {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to install the built-in packages; retrying");
+        tracing::warn!(%error, "failed to install the built-in packages; retrying");
         backoff.sleep().await;
     }
 }
@@ -86,10 +84,10 @@ async fn reconcile(groups: &Groups, deleted: Deleted) -> Result<(), InstallError
             return Err(InstallError::NoSpace);
         }
         if let Some(revision) = groups.write_if(conditions, ops).await? {
-            tracing::info!(target: LOG_TARGET, "installed the built-in packages");
+            tracing::info!("installed the built-in packages");
             if !skipped.is_empty() {
                 let names = skipped.join(" ");
-                tracing::warn!(target: LOG_TARGET, names, "kept the operator's changes to /whisk.system");
+                tracing::warn!(names, "kept the operator's changes to /whisk.system");
             }
             return Ok(groups.applied(revision.0, PROPOSE_TIMEOUT).await?);
         }

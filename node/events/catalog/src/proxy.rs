@@ -27,8 +27,6 @@ use crate::{
     workers::{ActionWorker, Workers},
 };
 
-const LOG_TARGET: &str = "node::catalog";
-
 const MAX_HEADERS: usize = 16;
 
 pub(crate) struct Proxy {
@@ -130,7 +128,7 @@ impl Proxy {
             None => match self.workers.start(&body.namespace, self.memory).await {
                 Ok(worker) => worker,
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, action = path, %error, "failed to start built-in action");
+                    tracing::error!(action = path, %error, "failed to start built-in action");
                     return Response::Unavailable;
                 }
             },

@@ -17,8 +17,6 @@ use crate::{
     subscription::{Release, Stage},
 };
 
-const LOG_TARGET: &str = "node::feeds::changes";
-
 pub(crate) struct Changes {
     sessions: Mutex<Vec<NewestSession>>,
     /// By key. Every CREATE writes and deletes a release, so scanning the table would step over many tombstones.
@@ -60,7 +58,7 @@ impl Changes {
         groups.observe_meta(move |applied| {
             for change in applied {
                 if let Err(error) = observer.apply(&meta, change) {
-                    tracing::error!(target: LOG_TARGET, %error, "failed to read the store; feeds may not move or be released");
+                    tracing::error!(%error, "failed to read the store; feeds may not move or be released");
                 }
             }
         });
@@ -133,7 +131,7 @@ impl Changes {
 
 fn pending(key: &str, value: &[u8]) -> Option<(String, PendingRelease)> {
     let Release { spec, stage } = codec::decode(value)
-        .inspect_err(|error| tracing::error!(target: LOG_TARGET, key, %error, "failed to decode a feed's release"))
+        .inspect_err(|error| tracing::error!(key, %error, "failed to decode a feed's release"))
         .ok()?;
     let source = spec.source()?;
     let is_stream = matches!(source.delivery(), Delivery::Stream);

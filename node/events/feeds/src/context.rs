@@ -26,8 +26,6 @@ use crate::{
     placement::Placement,
 };
 
-const LOG_TARGET: &str = "node::feeds";
-
 pub(crate) struct Context {
     pub limits: LiveSetting<Limits>,
     pub groups: Groups,
@@ -54,7 +52,7 @@ pub struct Unavailable(pub String);
 impl Unavailable {
     /// Logs `cause`, which is not for users.
     pub(crate) fn unreadable(cause: impl std::fmt::Display) -> Self {
-        tracing::error!(target: LOG_TARGET, %cause, "failed to read a feed's state");
+        tracing::error!(%cause, "failed to read a feed's state");
         Self("The feed's stored state cannot be read.".to_owned())
     }
 }

@@ -11,8 +11,6 @@ use whisp_cluster::raft::Groups;
 
 use crate::metrics::SourceMetrics;
 
-const LOG_TARGET: &str = "node::feeds::monitor";
-
 /// A connector may report any lag. This bound keeps the sum of a million of them within a gauge.
 const MAX_LAG: u64 = 1 << 42;
 
@@ -89,7 +87,7 @@ impl Monitor {
         self.metrics.error();
         self.update(|health| {
             if health.state != State::Retrying {
-                tracing::warn!(target: LOG_TARGET, trigger = %self.key, ?error, "feed failed; retrying");
+                tracing::warn!(trigger = %self.key, ?error, "feed failed; retrying");
             }
             (health.state, health.pause_reason) = (State::Retrying, None);
             health.last_error = Some((clock::unix_ms(), error));

@@ -23,8 +23,6 @@ use crate::{
     subscription::{Loaded, Subscription},
 };
 
-const LOG_TARGET: &str = "node::feeds";
-
 /// The user that a feed fires as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Owner {
@@ -102,7 +100,7 @@ impl Context {
             request: cause.clone(),
         };
         // Log first: the supervisor aborts this task as soon as the deletion is applied.
-        tracing::warn!(target: LOG_TARGET, trigger = %loaded.feed.trigger, cause, "deleting feed");
+        tracing::warn!(trigger = %loaded.feed.trigger, cause, "deleting feed");
         acting(Some(actor), self.delete(loaded.revision, loaded.spec())).await.map(drop)
     }
 

@@ -18,8 +18,6 @@ use crate::{
     subscription::{Release, Stage},
 };
 
-const LOG_TARGET: &str = "node::feeds::releases";
-
 const MAX_RUNNING: usize = 64;
 /// Keeps one namespace's unreachable servers from taking all of [`MAX_RUNNING`].
 const MAX_REMOTE_PER_NAMESPACE: usize = 4;
@@ -107,7 +105,7 @@ impl Releaser {
         let Err(Unavailable(error)) = outcome else { return };
         let mut backoff = self.retries.get(&key).map_or(BACKOFF, |(_, backoff)| *backoff);
         if backoff.failures() == 0 {
-            tracing::warn!(target: LOG_TARGET, feed = key, ?error, "failed to release a deleted feed; retrying");
+            tracing::warn!(feed = key, ?error, "failed to release a deleted feed; retrying");
         }
         self.retries.insert(key, (Instant::now() + backoff.next_delay(), backoff));
     }
@@ -136,7 +134,6 @@ async fn attempt(context: &Arc<Context>, key: &str) -> Result<(), Unavailable> {
             return Err(Unavailable(error.0));
         }
         tracing::warn!(
-            target: LOG_TARGET,
             trigger = %spec.trigger, feed = key, source = spec.source, error = ?error.0,
             "gave up releasing a feed; remove what it left on its server by hand"
         );

@@ -6,8 +6,6 @@ use tokio::time::Instant;
 
 use super::client::ClientError;
 
-const LOG_TARGET: &str = "node::feeds::s3::retry";
-
 /// Error codes that are transient whatever their status, which may be 400 or even 200.
 ///
 /// Source: botocore `retries/standard.py` and `data/_retry.json`, and S3's codes for the statuses 500 and 503.
@@ -46,7 +44,7 @@ impl RetrySchedule {
         for delay in self.delays {
             match attempt().await {
                 Err(error) if is_transient(&error) && began.elapsed() < self.window => {
-                    tracing::debug!(target: LOG_TARGET, %error, "S3 request failed; retrying");
+                    tracing::debug!(%error, "S3 request failed; retrying");
                 }
                 outcome => return outcome,
             }

@@ -17,8 +17,6 @@ use super::{
     retry::{RetrySchedule, is_transient},
 };
 
-const LOG_TARGET: &str = "node::feeds::s3::storage";
-
 /// S3's maximum number of parts in an object.
 const MAX_PARTS: usize = 10_000;
 /// Pages of a listing that are read.
@@ -77,7 +75,7 @@ struct ListedUpload {
 impl Storage {
     pub async fn new(location: Location) -> Result<Self, StorageError> {
         if let Some(mistake) = location.0.endpoint_mistake() {
-            tracing::warn!(target: LOG_TARGET, url = location.url(), "{mistake}");
+            tracing::warn!(url = location.url(), "{mistake}");
         }
         Ok(Self(Arc::new(Client::new(location.0, RetrySchedule::BACKUP).await?)))
     }

@@ -22,8 +22,6 @@ use crate::{
     spec::{PoolSpec, container_name},
 };
 
-const LOG_TARGET: &str = "node::containers::prewarm";
-
 /// Maximum number of expired cells removed per adjustment.
 ///
 /// Source: apache/openwhisk `application.conf`, `prewarm-expiration-limit`.
@@ -61,11 +59,7 @@ impl StemCell {
                 true
             }
             None => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    kind = cell.kind,
-                    "skipping prewarm: kind is not available on this node"
-                );
+                tracing::warn!(kind = cell.kind, "skipping prewarm: kind is not available on this node");
                 false
             }
         });

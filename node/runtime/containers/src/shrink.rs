@@ -4,8 +4,6 @@ use std::io;
 
 use crate::{backend::Container, footprint::Footprint};
 
-const LOG_TARGET: &str = "node::containers::shrink";
-
 /// Room above the use, for what the kernel allocates on behalf of a paused container.
 const MARGIN: u64 = 1 << 20;
 /// An evicted server handles SIGTERM under its lowered limit. That has a quarter of its use to spare, within these bounds.
@@ -39,7 +37,7 @@ impl Capacity {
     pub async fn shrink(self, container: &mut dyn Container, full: u64) -> Option<u64> {
         let name = container.name().to_owned();
         let warn = |error: &io::Error| {
-            tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to lower a memory limit; it stays charged in full");
+            tracing::warn!(container = name, %error, "failed to lower a memory limit; it stays charged in full");
         };
         let mut footprint = match container.footprint().await {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return None,

@@ -22,8 +22,6 @@ use crate::{
     spec::PoolId,
 };
 
-const LOG_TARGET: &str = "node::containers::template";
-
 pub(crate) struct Template {
     id: u64,
     source: Arc<dyn ForkSource>,
@@ -101,7 +99,7 @@ impl Template {
         match forked.await {
             Ok(container) => Some((container, share)),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to fork template; replacing it");
+                tracing::warn!(container = name, %error, "failed to fork template; replacing it");
                 share.template.withdraw();
                 None
             }
@@ -145,7 +143,7 @@ impl Template {
             && !std::mem::replace(&mut process.is_paused, true)
             && let Err(error) = process.container.pause().await
         {
-            tracing::warn!(target: LOG_TARGET, container = process.container.name(), %error, "failed to pause template");
+            tracing::warn!(container = process.container.name(), %error, "failed to pause template");
         }
     }
 

@@ -41,8 +41,6 @@ use self::{
 };
 use crate::spec::PIDS_LIMIT;
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::cgroup";
-
 /// The controllers in use. The freezer is part of every v2 group instead.
 const CONTROLLERS: [&str; 3] = ["memory", "pids", "cpu"];
 
@@ -115,7 +113,6 @@ impl Cgroups {
             && let Err(error) = cpu.set_weight(combined_shares(cpu.version, self.placement))
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 %error,
                 "failed to set the cgroup CPU weight; all containers share the weight of one process"
             );
@@ -124,7 +121,6 @@ impl Cgroups {
             && let Err(error) = fs::write(pids.folder.join("pids.max"), combined_pids(pids).to_string())
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 %error,
                 "failed to set pids.max; the total number of container processes is unlimited"
             );
@@ -141,7 +137,7 @@ impl Cgroups {
                     unified::enable(folder, name).inspect_err(|_| drop(fs::remove_dir(folder)))?;
                 }
             }
-            tracing::warn!(target: LOG_TARGET, folder = %folder.display(), "recreated a cgroup that had been removed");
+            tracing::warn!(folder = %folder.display(), "recreated a cgroup that had been removed");
             if self.folders.iter().all(|folder| folder.exists()) {
                 self.limit_parents();
             }

@@ -37,8 +37,6 @@ use self::{
 };
 use crate::{root::ON_DISK, spec::User};
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::disk";
-
 /// How long a denial is reported if no denied container runs.
 const DENIAL_REPORTED_FOR: Duration = Duration::from_secs(60);
 
@@ -243,7 +241,7 @@ impl ScratchDisks {
 
     fn record_denial(&self, error: &io::Error) {
         if self.problem().is_none() {
-            tracing::warn!(target: LOG_TARGET, %error, "new containers keep their files in memory");
+            tracing::warn!(%error, "new containers keep their files in memory");
         }
         *self.denial.lock() = Some((error.to_string(), Instant::now()));
     }

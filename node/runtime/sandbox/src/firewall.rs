@@ -27,8 +27,6 @@ use self::{
 };
 use crate::netlink::Netlink;
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::firewall";
-
 /// Interval between checks when nftables cannot report changes, and between attempts to restore the rules.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -128,7 +126,7 @@ impl Firewall {
         let restored = complete.and_then(|is_complete| {
             if !is_complete {
                 iptables::install(&self.name, &self.chains)?;
-                tracing::warn!(target: LOG_TARGET, "restored the containers' iptables rules, which had been removed");
+                tracing::warn!("restored the containers' iptables rules, which had been removed");
             }
             Ok(())
         });
@@ -136,7 +134,7 @@ impl Firewall {
         let known = self.conflicts.clone();
         self.find_conflicts();
         for conflict in self.conflicts.iter().filter(|conflict| !known.contains(conflict)) {
-            tracing::warn!(target: LOG_TARGET, "{conflict}");
+            tracing::warn!("{conflict}");
         }
         (self.generation, self.checked_at) = (generation, Instant::now());
     }
@@ -155,7 +153,7 @@ impl Firewall {
 
     fn record(&mut self, restored: io::Result<()>) {
         if let (Err(error), None) = (&restored, &self.failure) {
-            tracing::error!(target: LOG_TARGET, %error, "failed to restore the containers' iptables rules; retrying");
+            tracing::error!(%error, "failed to restore the containers' iptables rules; retrying");
         }
         self.failure = restored.err();
     }
@@ -198,7 +196,7 @@ impl Firewall {
     /// Removes the iptables chains of the node `name`. Blocks.
     pub(crate) fn remove_chains(name: &str) {
         if let Err(error) = iptables::remove(name) {
-            tracing::warn!(target: LOG_TARGET, %error, prefix = name, "failed to remove iptables chains");
+            tracing::warn!(%error, prefix = name, "failed to remove iptables chains");
         }
     }
 }

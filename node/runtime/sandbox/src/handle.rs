@@ -42,8 +42,6 @@ use crate::{
     watch::Watched,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::handle";
-
 /// A container's sandbox. Dropping it kills everything inside at once and removes it in the background.
 #[derive(Debug)]
 pub struct Sandbox {
@@ -480,7 +478,7 @@ impl Sandbox {
         self.watched = None;
         let shared = Arc::clone(&self.shared);
         if let Err(error) = discard(&shared, kind).await {
-            tracing::error!(target: LOG_TARGET, %error, "container removal panicked");
+            tracing::error!(%error, "container removal panicked");
         }
     }
 

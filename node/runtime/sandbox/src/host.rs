@@ -38,8 +38,6 @@ use crate::{
     watch::Watch,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::host";
-
 /// Upper bound on the sandboxes of one node.
 const MAX_SLOTS: u64 = 65_536;
 
@@ -279,10 +277,7 @@ impl SandboxHost {
         }
         shared.removals.close();
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.removals.wait()).await.is_err() {
-            tracing::error!(
-                target: LOG_TARGET,
-                "timed out waiting for container removal; leftovers are removed at the next start"
-            );
+            tracing::error!("timed out waiting for container removal; leftovers are removed at the next start");
         }
         let _ = spawn_blocking(move || shared.tear_down()).await;
     }
@@ -329,11 +324,11 @@ async fn refill(shared: Arc<Shared>) {
             match made.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "failed to prepare sandbox; retrying");
+                    tracing::warn!(%error, "failed to prepare sandbox; retrying");
                     tokio::time::sleep(RETRY).await;
                 }
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "sandbox preparation panicked; retrying");
+                    tracing::error!(%error, "sandbox preparation panicked; retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             }

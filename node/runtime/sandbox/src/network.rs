@@ -28,8 +28,6 @@ use crate::{
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::network";
-
 /// How the veth interfaces of all nodes begin, so that one rule in the operator's firewall covers them all.
 pub(crate) const COMMON_PREFIX: &str = "wsk";
 
@@ -67,7 +65,7 @@ impl Network {
     pub(crate) fn remove_leftovers(name: &str, subnet: Option<Ipv4Subnet>) {
         remove_interfaces(name);
         if let Some(Err(error)) = subnet.map(|subnet| Forwarding::new(subnet, interface_prefix(name))?.stop()) {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to restore the host's forwarding settings");
+            tracing::warn!(%error, "failed to restore the host's forwarding settings");
         }
         Firewall::remove_chains(name);
     }
@@ -99,7 +97,7 @@ impl Network {
         if let Err(error) = forwarded {
             let warning = format!("actions may not reach other hosts ({error}): {FORWARDING_REMEDY}");
             if !self.warnings.lock().contains(&warning) {
-                tracing::error!(target: LOG_TARGET, %error, "failed to enable IPv4 forwarding; retrying");
+                tracing::error!(%error, "failed to enable IPv4 forwarding; retrying");
             }
             warnings.push(warning);
         }
@@ -122,7 +120,6 @@ impl Network {
     pub(crate) fn unplug(&self, slot: u64) {
         if let Err(error) = Routing::open().and_then(|mut routing| routing.delete_link(&self.interface(slot))) {
             tracing::warn!(
-                target: LOG_TARGET,
                 interface = self.interface(slot),
                 %error,
                 "failed to remove container network interface"
@@ -167,7 +164,7 @@ impl HostChanges {
 
     fn undo(self) {
         if let Err(error) = self.forwarding.stop() {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to restore the host's forwarding settings");
+            tracing::warn!(%error, "failed to restore the host's forwarding settings");
         }
         self.firewall.stop();
     }
@@ -201,7 +198,7 @@ fn remove_interfaces(name: &str) {
         routing.delete_addresses(&label(name))
     });
     if let Err(error) = removed {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to remove container network interfaces");
+        tracing::warn!(%error, "failed to remove container network interfaces");
     }
 }
 

@@ -39,8 +39,6 @@ use crate::{
     spec::{Ipv4Subnet, SandboxConfig, SandboxError},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::pasta";
-
 const REMEDY: &str = "update passt, allow what AppArmor or SELinux denies pasta (`sudo journalctl --grep denied` lists \
     it; see docs/operate/hosts.md#apparmor), run as root";
 const OFFLINE: &str = "containers have no network: give this host an IPv4 default route, which pasta needs; containers \
@@ -86,7 +84,7 @@ impl Pasta {
     pub(crate) fn find(config: &SandboxConfig, policy: Policy, options: &NetworkOptions) -> Option<Self> {
         let tun = std::fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun");
         if let Err(error) = run("pasta", &["--version"], None).and(tun) {
-            tracing::info!(target: LOG_TARGET, %error, "pasta is unavailable; containers will have no network");
+            tracing::info!(%error, "pasta is unavailable; containers will have no network");
             return None;
         }
         Some(Self {
@@ -183,18 +181,18 @@ impl Pasta {
         links.retain(|link| link.strong_count() > 0);
         let host = match host_addresses() {
             Ok(host) => host,
-            Err(error) => return tracing::warn!(target: LOG_TARGET, %error, "failed to read the host's addresses"),
+            Err(error) => return tracing::warn!(%error, "failed to read the host's addresses"),
         };
         links.retain(|link| {
             let Some(link) = link.upgrade() else { return false };
             let mut link = link.lock();
             if let Some(error) = link.process.failure() {
-                tracing::error!(target: LOG_TARGET, error, "a container has lost its network");
+                tracing::error!(error, "a container has lost its network");
                 return false;
             }
             let loaded = if link.host == host { Ok(()) } else { self.load(&mut link, &host) };
             if let Err(error) = &loaded {
-                tracing::error!(target: LOG_TARGET, %error, "failed to update a container's firewall; disconnecting it");
+                tracing::error!(%error, "failed to update a container's firewall; disconnecting it");
                 link.disconnect();
             }
             loaded.is_ok()
@@ -204,7 +202,7 @@ impl Pasta {
     /// Calls [`Pasta::check`] as soon as the kernel reports a change of routes or addresses.
     pub(crate) async fn watch_addresses(self: Arc<Self>) {
         let Err(error) = self.watch().await;
-        tracing::warn!(target: LOG_TARGET, %error, "failed to watch the host's addresses; polling them instead");
+        tracing::warn!(%error, "failed to watch the host's addresses; polling them instead");
     }
 
     async fn watch(self: Arc<Self>) -> io::Result<std::convert::Infallible> {
@@ -234,7 +232,7 @@ impl PastaLink {
     /// Stops pasta, or else the container, which must not stay connected under outdated rules.
     fn disconnect(&mut self) {
         if let Err(error) = self.process.stop() {
-            tracing::error!(target: LOG_TARGET, %error, "failed to disconnect a container; killing it");
+            tracing::error!(%error, "failed to disconnect a container; killing it");
             // An error means that it has exited already.
             let _ = pidfd_send_signal(&self.init, Signal::KILL);
         }

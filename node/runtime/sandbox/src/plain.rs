@@ -20,8 +20,6 @@ use crate::{
     watch::descendants,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::plain";
-
 /// One container.
 #[derive(Debug)]
 pub(crate) struct Plain {
@@ -132,7 +130,7 @@ impl Plain {
         self.kill();
         if let Some((pid, pidfd)) = &self.process {
             if !ended_within(pidfd, Duration::from_secs(10)) {
-                tracing::warn!(target: LOG_TARGET, pid, "container has not exited after SIGKILL");
+                tracing::warn!(pid, "container has not exited after SIGKILL");
             }
             reap(pidfd);
         }
@@ -154,6 +152,6 @@ fn remove_folder(folder: &Path) {
     if let Err(error) = fs::remove_dir_all(folder)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "failed to remove container directory");
+        tracing::warn!(folder = %folder.display(), %error, "failed to remove container directory");
     }
 }

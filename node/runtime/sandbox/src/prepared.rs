@@ -25,8 +25,6 @@ use crate::{
     watch::processes,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::shell";
-
 /// Timeout for one control message, long enough for a heavily loaded machine.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -261,17 +259,10 @@ impl PreparedSandbox {
             if ended_within(&self.pidfd, EXIT_TIMEOUT) {
                 break;
             }
-            tracing::warn!(
-                target: LOG_TARGET,
-                slot = self.slot,
-                pid = self.pid,
-                attempt,
-                "container has not exited after SIGKILL"
-            );
+            tracing::warn!(slot = self.slot, pid = self.pid, attempt, "container has not exited after SIGKILL");
             if attempt == KILL_ATTEMPTS {
                 // Its slot is lost until the node starts again, which removes what is left of it.
                 tracing::error!(
-                    target: LOG_TARGET,
                     slot = self.slot,
                     pid = self.pid,
                     "abandoning container that did not exit after SIGKILL; restart the node to free its slot"

@@ -25,8 +25,6 @@ use crate::{
     spec::Ipv4Subnet,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::reaper";
-
 /// What a node has on the host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Footprint {
@@ -74,10 +72,10 @@ impl Reaper {
         match running.lock.try_clone().and_then(|lock| Running::spawn(&self.program, &self.footprint, lock)) {
             Ok(replacement) => {
                 *running = replacement;
-                tracing::warn!(target: LOG_TARGET, "restarted the sandboxes' reaper, which had been killed");
+                tracing::warn!("restarted the sandboxes' reaper, which had been killed");
             }
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "failed to restart the sandboxes' reaper; retrying")
+                tracing::error!(%error, "failed to restart the sandboxes' reaper; retrying")
             }
         }
     }

@@ -7,7 +7,8 @@ use actix_web::{HttpRequest, http::StatusCode};
 use super::{apps, gateway, hooks};
 use crate::api::{ApiState, BASE, WEB};
 
-const LOG_TARGET: &str = "node::requests";
+/// `whisp dev` selects and reads these lines by their target.
+const TARGET: &str = "node::requests";
 
 /// A request to an app, a web action, an API of the gateway or a webhook.
 pub(crate) struct Visit {
@@ -19,7 +20,7 @@ pub(crate) struct Visit {
 impl Visit {
     /// `None` for any other request, or if the line would not be logged.
     pub fn of(request: &HttpRequest, state: &ApiState) -> Option<Box<Self>> {
-        if !tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+        if !tracing::enabled!(target: TARGET, tracing::Level::DEBUG) {
             return None;
         }
         let path = request.uri().path();
@@ -42,6 +43,6 @@ impl Visit {
     /// `latency` lasts until the head of the response.
     pub fn log(&self, status: StatusCode, latency: Duration) {
         let (status, ms) = (status.as_u16(), latency.as_millis() as u64);
-        tracing::debug!(target: LOG_TARGET, method = self.method, path = self.path, status, ms, "request");
+        tracing::debug!(target: TARGET, method = self.method, path = self.path, status, ms, "request");
     }
 }

@@ -36,7 +36,6 @@ use crate::api::{
     whisp::{builds, versions},
 };
 
-const LOG_TARGET: &str = "node::api::actions";
 const COLLECTION: &str = "actions";
 const BUILTIN_COPY: &str =
     "Built-in actions cannot be created or copied. Bind their package, or create a sequence of one action instead.";
@@ -269,7 +268,7 @@ async fn shown_with(
     let write = move || -> Result<String, ApiError> {
         let ActionWithCode { action, code, merged, binding } = &found.as_sent();
         let document = ActionDocument::new(action, code.as_deref()).map_err(|error| {
-            tracing::error!(target: LOG_TARGET, action = %action.fqn(), %error, "failed to build action document");
+            tracing::error!(action = %action.fqn(), %error, "failed to build action document");
             ApiError::new(ErrorCode::Internal, messages::CORRUPTED)
         })?;
         let document = match merged {

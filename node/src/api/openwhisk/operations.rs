@@ -19,8 +19,6 @@ use crate::api::{
     },
 };
 
-const LOG_TARGET: &str = "node::api::operations";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Health {
@@ -49,7 +47,7 @@ pub fn all_healthy(state: &ApiState) -> Result<HttpResponse, ApiError> {
 /// The members of the cluster as this node sees them, by `invoker<id>/<name>`.
 fn invokers(state: &ApiState) -> Result<BTreeMap<String, Health>, ApiError> {
     let table = state.groups.node_table().map_err(|error| {
-        tracing::error!(target: LOG_TARGET, %error, "failed to list invokers");
+        tracing::error!(%error, "failed to list invokers");
         ApiError::default_of(ErrorCode::Internal)
     })?;
     let live = state.invoker.members().live();

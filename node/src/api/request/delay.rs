@@ -15,7 +15,6 @@ use super::{
     idempotency::{Bound, KeyedRequest},
 };
 
-const LOG_TARGET: &str = "node::api::delay";
 const UNCONFIRMED: &str = "The delayed call was not confirmed in time, and may still run. With an idempotency key, such \
     a request can be repeated safely.";
 /// A smaller number is far more likely a time in seconds than one before 1973.
@@ -114,7 +113,7 @@ impl Delay {
             (Some(keyed), outcome) => keyed.accepted(outcome),
             (None, Ok(id)) => Ok(Bound { id, is_replay: false }),
             (None, Err(InvocationError::NotRecorded(reason))) => {
-                tracing::warn!(target: LOG_TARGET, reason, "failed to confirm a delayed call");
+                tracing::warn!(reason, "failed to confirm a delayed call");
                 Err(ApiError::unavailable(UNCONFIRMED))
             }
             (None, Err(error)) => Err(error.into()),

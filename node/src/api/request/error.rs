@@ -15,8 +15,6 @@ use whisp_invoke::{FireError, InvocationError, throttle::Throttled};
 
 use super::{extract::new_transaction_id, respond};
 
-const LOG_TARGET: &str = "node::api::error";
-
 /// An error response.
 #[derive(Debug)]
 pub struct ApiError {
@@ -163,9 +161,9 @@ impl ApiError {
 impl From<EntityError> for ApiError {
     fn from(error: EntityError) -> Self {
         match error.code() {
-            ErrorCode::Internal => tracing::error!(target: LOG_TARGET, %error, "request failed"),
+            ErrorCode::Internal => tracing::error!(%error, "request failed"),
             ErrorCode::Unavailable => {
-                tracing::warn!(target: LOG_TARGET, %error, "request rejected: service unavailable")
+                tracing::warn!(%error, "request rejected: service unavailable")
             }
             _ => {}
         }
@@ -271,7 +269,7 @@ impl From<InvocationError> for ApiError {
         let text = match &error {
             // The reason is logged, not sent to the client.
             InvocationError::NotRecorded(reason) => {
-                tracing::warn!(target: LOG_TARGET, reason, "failed to record activation");
+                tracing::warn!(reason, "failed to record activation");
                 messages::NOT_RECORDED.to_owned()
             }
             told => told.to_string(),

@@ -28,7 +28,6 @@ use whisp_invoke::{FireError, InvocationError};
 use super::{error::ApiError, extract::Call, ordered_calls, respond};
 use crate::{api::transport::headers, config::idempotency::KeyLimits};
 
-const LOG_TARGET: &str = "node::api::idempotency";
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks the response to a repeated request.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
@@ -149,7 +148,7 @@ impl<'a> KeyedRequest<'a> {
             }
             Err(FireError::Refused(InvocationError::Key(refusal))) => self.refused(refusal),
             Err(error @ (FireError::Unconfirmed | FireError::Refused(InvocationError::NotRecorded(_)))) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to confirm a request with an idempotency key");
+                tracing::warn!(%error, "failed to confirm a request with an idempotency key");
                 Err(ApiError::unavailable(UNCONFIRMED))
             }
             Err(error) => Err(error.into()),

@@ -20,7 +20,6 @@ use super::{
     visible,
 };
 
-const LOG_TARGET: &str = "node::api::large";
 /// Memory reserved for one chunk of a streamed response: a record with its logs, or an entity.
 const PIECE: ByteSize = ByteSize::mib(12);
 
@@ -62,7 +61,7 @@ where
     let pieces = make().map(move |piece| {
         let _until_the_last = &permit;
         piece.map_err(|error| {
-            tracing::error!(target: LOG_TARGET, ?error, "aborting streamed response");
+            tracing::error!(?error, "aborting streamed response");
             io::Error::other("failed to read the rest of the response")
         })
     });

@@ -23,7 +23,6 @@ use super::{
 };
 use crate::api::transport::proxies::peer_address;
 
-const LOG_TARGET: &str = "node::api::ordered_calls";
 const KEY: HeaderName = HeaderName::from_static(ordering::HEADER);
 const UNCONFIRMED: &str = "The call was not confirmed in time, and may still run, even after a later call with its \
                            ordering key. Only a call with an Idempotency-Key is safe to repeat.";
@@ -65,7 +64,7 @@ pub(crate) async fn accept(
     match invoker.accept_ordered(invocation, terms, claim).await {
         Ok(id) => Ok(Bound { id, is_replay: false }),
         Err(InvocationError::NotRecorded(reason)) => {
-            tracing::warn!(target: LOG_TARGET, reason, "failed to confirm a call with an ordering key");
+            tracing::warn!(reason, "failed to confirm a call with an ordering key");
             Err(ApiError::unavailable(UNCONFIRMED))
         }
         Err(error) => Err(error.into()),

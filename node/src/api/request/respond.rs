@@ -22,7 +22,6 @@ use whisp_cluster::raft::Freshness;
 use super::{error::ApiError, extract::new_transaction_id};
 use crate::api::transport::{connection::OpenRequest, headers::has_token};
 
-const LOG_TARGET: &str = "node::api::respond";
 /// No charset: wskdeploy does not recognize one in lower case.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=UTF-8");
@@ -73,7 +72,7 @@ pub fn error(status: StatusCode, text: &str, transaction: &TransactionId) -> Htt
 
 /// Reports a serialization failure. Only invalid stored JSON can cause one, which should never exist.
 pub fn json_error(error: serde_json::Error) -> ApiError {
-    tracing::error!(target: LOG_TARGET, %error, "failed to serialize response as JSON");
+    tracing::error!(%error, "failed to serialize response as JSON");
     ApiError::default_of(ErrorCode::Internal)
 }
 

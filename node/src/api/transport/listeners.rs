@@ -14,7 +14,6 @@ use tokio::{
 
 use crate::api::HttpMetrics;
 
-const LOG_TARGET: &str = "node::api::listeners";
 /// Time for the last connections to finish their handshake, be accepted and send a request.
 const ACCEPT_GRACE: Duration = Duration::from_millis(200);
 /// Time for requests in progress to get past admission, which includes receiving their bodies.
@@ -39,7 +38,7 @@ impl Listeners {
         // Closing a socket resets the connections in its accept queue, so empty the queue first. A client whose SYN is
         // dropped sends it again and is then refused.
         if let Err(error) = self.sockets.iter().try_for_each(drop_syn_packets) {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to hold back new connections; some may be reset");
+            tracing::warn!(%error, "failed to hold back new connections; some may be reset");
         }
         sleep(ACCEPT_GRACE).await;
         // Otherwise the accept thread would log errors for the closed sockets.
@@ -47,7 +46,7 @@ impl Listeners {
         sleep(POLL_INTERVAL).await;
         for socket in &self.sockets {
             if let Err(error) = shutdown(socket, Shutdown::Both) {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to close the API's listening socket");
+                tracing::warn!(%error, "failed to close the API's listening socket");
             }
         }
         self.closing.send_replace(true);

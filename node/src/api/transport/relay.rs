@@ -30,7 +30,6 @@ use crate::{
     config::shared::has_current_key,
 };
 
-const LOG_TARGET: &str = "node::api::relay";
 /// A build may wait for an hour and run for another. The loss of the peer ends the call sooner.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2 * 3600 + 300);
 /// How long either side waits for the other between two chunks. A streamed build sends heartbeats.
@@ -129,7 +128,7 @@ pub(crate) async fn forward_bytes(
         match peers.call(node, &relayed, RESPONSE_TIMEOUT).await {
             Ok(Some(head)) => return Ok(respond(peers.clone(), node, head)),
             Err(error) if error.nothing_done() => {
-                tracing::debug!(target: LOG_TARGET, %node, %error, "failed to relay a request")
+                tracing::debug!(%node, %error, "failed to relay a request")
             }
             Ok(None) | Err(_) => {
                 return Err(ApiError::unavailable(

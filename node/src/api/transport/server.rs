@@ -33,7 +33,6 @@ use crate::{
     config::{Http, Proxy, machine::Machine},
 };
 
-const LOG_TARGET: &str = "node::api::server";
 /// Seconds that open connections get to end when the server stops.
 const SHUTDOWN_SECONDS: u64 = 5;
 /// Time for a client that is still sending a rejected body to read the response.
@@ -216,7 +215,7 @@ async fn serve_http1(service: &impl Service<Http1Connection>, connection: Box<Gu
 fn connections_per_worker(config: &Http, descriptors: u64) -> usize {
     let most = usize::try_from(descriptors / 2).unwrap_or(usize::MAX) / config.workers;
     if most < config.connections_per_worker {
-        tracing::info!(target: LOG_TARGET,
+        tracing::info!(
             descriptors,
             connections = most * config.workers,
             "open file limit allows fewer connections than configured; raise the hard limit (ulimit -Hn)"

@@ -12,8 +12,6 @@ use parking_lot::Mutex;
 
 use super::pollers::{PollerId, Pollers};
 
-const LOG_TARGET: &str = "node::api::serving";
-
 // The phases after startup, which is 0, in order. A node never goes back.
 const READY: u8 = 1;
 /// `/ready` fails and responses close their connections, but every request is served.
@@ -73,7 +71,7 @@ impl Serving {
             None => self.0.pollers.lock().time_to_notice(Instant::now()),
         };
         if !delay.is_zero() {
-            tracing::info!(target: LOG_TARGET, ?delay, "serving until load balancers have noticed the shutdown (http.shutdown_delay)");
+            tracing::info!(?delay, "serving until load balancers have noticed the shutdown (http.shutdown_delay)");
             tokio::time::sleep(delay).await;
         }
     }

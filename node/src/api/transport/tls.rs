@@ -43,7 +43,6 @@ use crate::api::{
     request::{error::ApiError, respond},
 };
 
-const LOG_TARGET: &str = "node::api::tls";
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 /// Whether the client used HTTPS. Behind a trusted proxy, its `X-Forwarded-Proto` decides.
@@ -71,7 +70,7 @@ pub(crate) fn challenge_token(request: &HttpRequest) -> Option<&str> {
 /// 200 the challenge's response · 404 no such challenge is pending.
 pub(crate) async fn answer_challenge(token: &str, state: &ApiState) -> Result<HttpResponse, ApiError> {
     let response = whisp_tls::challenge_response(&state.groups, token).await.map_err(|error| {
-        tracing::error!(target: LOG_TARGET, %error, "failed to read an ACME challenge");
+        tracing::error!(%error, "failed to read an ACME challenge");
         ApiError::default_of(ErrorCode::Internal)
     })?;
     Ok(respond::with_type("application/octet-stream", response.ok_or_else(ApiError::no_route)?))
@@ -151,13 +150,12 @@ impl Acceptor {
             Err(elapsed) => (&self.handshakes.timed_out, Err(elapsed.into())),
         };
         counter.inc();
-        let stream =
-            match stream.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "TLS handshake failed"))? {
-                Stream::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(http2::ALPN) => {
-                    return Ok(Accepted::Http2 { stream, deadline, counted });
-                }
-                stream => stream,
-            };
+        let stream = match stream.inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))? {
+            Stream::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(http2::ALPN) => {
+                return Ok(Accepted::Http2 { stream, deadline, counted });
+            }
+            stream => stream,
+        };
         let mut connection = Guarded::new(stream, timeouts, counted).with_first_deadline(deadline);
         if !connection.is_encrypted() {
             connection.reject(&ApiError::bad_request("This port expects HTTPS, but the request was plain HTTP."));

@@ -28,7 +28,6 @@ use crate::api::{
     },
 };
 
-const LOG_TARGET: &str = "node::api::gateway::reports";
 const DEFAULT_LOG_LIMIT: u32 = 50;
 const MAX_LOG_LIMIT: u32 = 1000;
 
@@ -186,7 +185,7 @@ async fn ask(call: &Call, namespace: &EntityName, query: Query) -> Result<Found,
 }
 
 fn unexpected() -> ApiError {
-    tracing::error!(target: LOG_TARGET, "unexpected reply to a query of API usage");
+    tracing::error!("unexpected reply to a query of API usage");
     ApiError::default_of(ErrorCode::Internal)
 }
 

@@ -43,7 +43,6 @@ use crate::api::{
     },
 };
 
-const LOG_TARGET: &str = "node::api::builds";
 const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serializes the reads of outputs that are larger than what the budget for bodies counts.
@@ -199,7 +198,7 @@ impl Build {
         let built = tokio::select! {
             biased;
             () = disconnected(listener) => {
-                tracing::info!(target: LOG_TARGET, action = %name, "ended a build whose client disconnected");
+                tracing::info!(action = %name, "ended a build whose client disconnected");
                 recording.cancel(&state).await;
                 return Err(ApiError::unavailable("The client disconnected.").respond(&transaction));
             }

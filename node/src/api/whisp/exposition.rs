@@ -20,7 +20,6 @@ use crate::{
     metrics::{self, classic},
 };
 
-const LOG_TARGET: &str = "node::api::exposition";
 const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const END: &str = "# EOF\n";
 /// Of the metrics listener.
@@ -66,7 +65,7 @@ impl Format {
 
     fn render(self, registry: &Registry) -> Result<String, ApiError> {
         let text = metrics::render(registry).map_err(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "failed to encode metrics");
+            tracing::error!(%error, "failed to encode metrics");
             ApiError::default_of(ErrorCode::Internal)
         })?;
         Ok(match self {

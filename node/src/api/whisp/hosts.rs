@@ -9,7 +9,6 @@ use whisp_public_api::bodies::apps::{HostBinding, HostClaim, HostUrl};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
-const LOG_TARGET: &str = "node::api::hosts";
 const MAX_BODY: ByteSize = ByteSize::kib(4);
 
 /// `GET`: 200. Every route answers 403 for another namespace and 503 without a leader.
@@ -113,7 +112,7 @@ impl From<HostError> for ApiError {
                 Self::unavailable("Too many changes of this namespace are in progress. Try again.")
             }
             HostError::Other(GatewayError::Document(_) | GatewayError::Unreadable(_)) => {
-                tracing::error!(target: LOG_TARGET, %error, "failed to read a host name");
+                tracing::error!(%error, "failed to read a host name");
                 Self::default_of(ErrorCode::Internal)
             }
         }

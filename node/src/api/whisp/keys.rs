@@ -10,7 +10,6 @@ use whisp_public_api::bodies::team::{IssuedKey, RevokedKey};
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
-const LOG_TARGET: &str = "node::api::keys";
 const MAX_BODY: ByteSize = ByteSize::kib(4);
 const SHARING_BEGINS: &str = "From now on, actions of this namespace get no owner's key. Earlier results, logs and \
     parameters may hold one; if so, replace it with `whisp user rotate`.";
@@ -25,7 +24,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
 pub async fn revoke(call: &Call, namespace: EntityName, name: &str) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, format_args!("{namespace}/{name}"))?;
     let uuid = keys(call).revoke(&namespace, name).await?;
-    tracing::info!(target: LOG_TARGET, %namespace, name, uuid, by = call.caller.uuid, "key revoked");
+    tracing::info!(%namespace, name, uuid, by = call.caller.uuid, "key revoked");
     Ok(respond::ok(&RevokedKey { name: name.to_owned(), uuid }))
 }
 
@@ -40,7 +39,7 @@ pub async fn create(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
     let new: NewKey = serde_json::from_str(body.text()?)
         .map_err(|error| ApiError::malformed(format!(r#"{error}; send {{"name": "ci", "role": "deployer"}}"#)))?;
     let CreatedKey { info, credentials, begins_sharing } = keys(call).create(&call.caller, &new).await?;
-    tracing::info!(target: LOG_TARGET, %namespace, name = info.name, role = %info.role, uuid = info.uuid, by = call.caller.uuid, "key created");
+    tracing::info!(%namespace, name = info.name, role = %info.role, uuid = info.uuid, by = call.caller.uuid, "key created");
     let warnings = Vec::from_iter(begins_sharing.then(|| SHARING_BEGINS.to_owned()));
     let shown = IssuedKey { info, key: credentials.to_string(), namespace: None, warnings };
     let mut response = respond::ok(&shown);
@@ -66,7 +65,7 @@ impl From<KeyError> for ApiError {
                 return Self::unavailable("Too many changes of this namespace's keys are in progress. Try again.");
             }
             KeyError::Failed(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "failed to read keys");
+                tracing::error!(%error, "failed to read keys");
                 return Self::default_of(ErrorCode::Internal);
             }
         };

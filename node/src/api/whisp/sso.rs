@@ -27,8 +27,6 @@ use crate::{
     sso::{Grant, Progress, Provider, Sso, SsoError},
 };
 
-const LOG_TARGET: &str = "node::api::sso";
-
 pub(crate) const PATH: &str = "/api/v1/sso/";
 const MAX_BODY: ByteSize = ByteSize::kib(64);
 
@@ -106,11 +104,11 @@ async fn login(
     let (keys, _guard) = (RoleKeys::new(state.groups.clone(), state.keys.clone()), sso.write_lock.lock().await);
     let issued = keys.sign_in(grant.person.clone(), namespace, role, grant.lifetime);
     let (info, credentials) = acting(Some(actor), issued).await?;
-    tracing::info!(target: LOG_TARGET, %namespace, %role, person = ?grant.person, key = info.name, "signed in");
+    tracing::info!(%namespace, %role, person = ?grant.person, key = info.name, "signed in");
     let mut shown =
         IssuedKey { info, key: credentials.to_string(), namespace: Some(namespace.to_string()), warnings: Vec::new() };
     if let Some(cause) = &grant.warning {
-        tracing::warn!(target: LOG_TARGET, person = ?grant.person, cause, "signed in with incomplete claims");
+        tracing::warn!(person = ?grant.person, cause, "signed in with incomplete claims");
         shown.warnings.push(format!("You may have less access than intended. {cause}"));
     }
     Ok(respond::ok(&shown))
@@ -144,9 +142,9 @@ impl From<SsoError> for ApiError {
         };
         let cause = error.to_string();
         match code {
-            ErrorCode::Unavailable => tracing::warn!(target: LOG_TARGET, cause, "sign-in failed"),
+            ErrorCode::Unavailable => tracing::warn!(cause, "sign-in failed"),
             ErrorCode::Unauthenticated | ErrorCode::Forbidden => {
-                tracing::info!(target: LOG_TARGET, cause, "sign-in refused")
+                tracing::info!(cause, "sign-in refused")
             }
             _ => {}
         }

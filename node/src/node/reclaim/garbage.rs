@@ -14,8 +14,6 @@ use whisp_entities::{
 };
 use whisp_invoke::sites::Sites;
 
-use super::LOG_TARGET;
-
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// After a round, the next waits this many times as long, which bounds the cost of listing many files.
@@ -101,7 +99,7 @@ impl GarbageCollector {
         let references = match references {
             Ok(references) => references,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to list the code of current versions");
+                tracing::warn!(%error, "failed to list the code of current versions");
                 return;
             }
         };

@@ -10,9 +10,7 @@ use protocol::{
 };
 use raft_store::{MetaReader, StoreError};
 
-use super::{Entry, KEPT, MAX_TRIMMED};
-
-const LOG_TARGET: &str = "node::audit";
+use super::{Entry, KEPT, MAX_TRIMMED, TARGET};
 
 struct Candidate {
     revision: Revision,
@@ -47,7 +45,7 @@ impl Candidate {
     fn log(&self, trail: &str) {
         let Some(Entry { time, who, key, from, request, changes }) = &self.entry else { return };
         tracing::info!(
-            target: LOG_TARGET,
+            target: TARGET,
             namespace = trail.trim_end_matches('/'), id = self.revision.0, time, who, key, from, request, ?changes,
             "entry leaves the full audit trail"
         );

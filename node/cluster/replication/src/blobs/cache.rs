@@ -10,8 +10,6 @@ use whisp_base::eviction::{self, EvictionCandidate};
 
 use crate::blobs::files::{BlobError, Blobs, NamedCode};
 
-const LOG_TARGET: &str = "node::cluster::blobs::cache";
-
 /// Default cache capacity.
 pub const DEFAULT_CACHE: ByteSize = ByteSize::mib(1024);
 
@@ -44,7 +42,7 @@ impl CodeCache {
             Err(_) => self.files.remove(sha256),
         };
         if let Err(error) = used {
-            tracing::debug!(target: LOG_TARGET, %error, "failed to update cached code blob; it may have been evicted");
+            tracing::debug!(%error, "failed to update cached code blob; it may have been evicted");
         }
         bytes.ok()
     }

@@ -29,8 +29,6 @@ use whisp_transport::peers::{PeerError, Transfer};
 use super::{Cluster, NotGiven, ShareError, blocking};
 use crate::blobs::files::{BlobError, hex};
 
-const LOG_TARGET: &str = "node::cluster::blobs::fetch";
-
 /// Delay before the request is also sent to the next peer.
 const HEDGE_DELAY: Duration = Duration::from_millis(200);
 /// Of a larger blob, the hedged request asks for no bytes. On a slow link, every peer would send the first part.
@@ -81,7 +79,7 @@ impl Cluster {
             Err(error) => error,
         };
         if !error.is_missing() {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to read local code blob; fetching it from a peer");
+            tracing::warn!(%error, "failed to read local code blob; fetching it from a peer");
         }
         Ok(self.fetch(sha256, size).await?)
     }
@@ -143,7 +141,7 @@ impl Cluster {
             }
         });
         if let Ok(Err(error)) = kept.await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to store fetched code blob; using a temporary copy");
+            tracing::warn!(%error, "failed to store fetched code blob; using a temporary copy");
         }
         Ok(code)
     }
@@ -217,7 +215,6 @@ impl Cluster {
                     Err(refused) => {
                         let cause = &refused.cause;
                         tracing::warn!(
-                            target: LOG_TARGET,
                             node = %source,
                             code = hex(&sha256),
                             cause,

@@ -25,8 +25,6 @@ use super::{early::RetentionGuard, snapshots::Snapshots};
 #[doc(inline)]
 pub use crate::{blob_error::BlobError, entities::references::NamedCode};
 
-const LOG_TARGET: &str = "node::entities::code";
-
 /// Retention of unreferenced files.
 pub const UNREFERENCED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Retention of abandoned uploads.
@@ -195,7 +193,7 @@ impl Blobs {
                 Ok(copy) => copy.ok_or_else(|| BlobError::Corrupted(self.path(sha256))),
                 // The blob itself may be intact.
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "failed to copy code blob; reading it into memory");
+                    tracing::warn!(%error, "failed to copy code blob; reading it into memory");
                     in_memory()
                 }
             }),
@@ -251,7 +249,7 @@ impl Blobs {
         let path = self.path(sha256);
         // Some file systems report corruption as a read error.
         let unreadable = |error: &io::Error| {
-            tracing::warn!(target: LOG_TARGET, file = %path.display(), %error, "failed to read code blob");
+            tracing::warn!(file = %path.display(), %error, "failed to read code blob");
         };
         if !hash_of_file(&mut file).inspect_err(unreadable).is_ok_and(|found| found == *sha256) {
             // A recent modification time would mark the file as verified.
@@ -330,7 +328,7 @@ impl Blobs {
                 // It was renamed or removed meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, file = name, %error, "failed to remove expired code blob")
+                    tracing::warn!(file = name, %error, "failed to remove expired code blob")
                 }
             }
         }

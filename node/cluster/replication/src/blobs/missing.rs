@@ -19,8 +19,6 @@ use crate::entities::{
     references::{Referenced, unused_uploads},
 };
 
-const LOG_TARGET: &str = "node::cluster::blobs::missing";
-
 /// How long [`SharedBlobs::refresh_missing`] waits for its check, which then continues in the background.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a check that took longer, so that frequent requests do not keep a node scanning all entities.
@@ -104,7 +102,7 @@ impl Cluster {
             return;
         }
         if let Err(error) = self.complete(Check::Length).await {
-            tracing::warn!(target: LOG_TARGET, %error, "code blob repair is incomplete");
+            tracing::warn!(%error, "code blob repair is incomplete");
         }
         *next = (began.elapsed() > REFRESH_TIMEOUT).then(|| Instant::now() + PAUSE_AFTER_SLOW_CHECK);
     }

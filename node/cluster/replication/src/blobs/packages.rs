@@ -30,8 +30,6 @@ use super::{
 };
 use crate::entities::{EntityError, references::package_blob};
 
-const LOG_TARGET: &str = "node::cluster::blobs::packages";
-
 /// This node's own downloads.
 pub trait PackageOrigin: Send + Sync {
     /// The file of `package`, which is downloaded from the channel if necessary.
@@ -214,7 +212,7 @@ impl Cluster {
         missing.versions = blocking(move || catalog.versions_using(&blobs)).await??;
         let known = self.packages.missing.lock().replace(missing.clone());
         if known.is_none_or(|known| known.names != missing.names) {
-            tracing::warn!(target: LOG_TARGET, toolchains = ?missing.names, cause = missing.cause, "toolchains are missing");
+            tracing::warn!(toolchains = ?missing.names, cause = missing.cause, "toolchains are missing");
         }
         Ok(())
     }

@@ -19,8 +19,6 @@ use crate::{
     entities::{EntityError, references::package_blobs},
 };
 
-const LOG_TARGET: &str = "node::cluster::blobs::repair";
-
 /// Interval between checks whether this node is a voter.
 const VOTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between repairs.
@@ -98,14 +96,14 @@ pub(super) async fn run(cluster: Weak<Cluster>) {
         match cluster.complete(look).await {
             Ok(fetched) => {
                 if fetched > 0 {
-                    tracing::info!(target: LOG_TARGET, fetched, "fetched missing code blobs from peers");
+                    tracing::info!(fetched, "fetched missing code blobs from peers");
                 }
                 if look == Check::Whole {
                     whole = Instant::now() + SCRUB_INTERVAL;
                 }
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "code blob repair is incomplete; retrying later");
+                tracing::warn!(%error, "code blob repair is incomplete; retrying later");
                 due = Instant::now() + RETRY_DELAY;
             }
         }
@@ -124,13 +122,13 @@ pub async fn prepare(groups: Groups, own: Arc<OnceLock<SharedBlobs>>, node: Node
     };
     let cause = match answer {
         Ok(Ok(fetched)) => {
-            tracing::info!(target: LOG_TARGET, %node, fetched, "node has all code blobs and is eligible to vote");
+            tracing::info!(%node, fetched, "node has all code blobs and is eligible to vote");
             return true;
         }
         Ok(Err(cause)) => cause,
         Err(error) => error.to_string(),
     };
-    tracing::debug!(target: LOG_TARGET, %node, cause, "node does not have all code blobs yet");
+    tracing::debug!(%node, cause, "node does not have all code blobs yet");
     false
 }
 
@@ -190,7 +188,7 @@ impl Cluster {
         let is_known = self.health.missing().is_some_and(|known| known.is_lost && known.blobs == blobs);
         for (_, error) in failures {
             if is_lost(error) && !is_known {
-                tracing::error!(target: LOG_TARGET, %error, "action code is lost; upload the action again");
+                tracing::error!(%error, "action code is lost; upload the action again");
             }
         }
         let (catalog, wanted) = (Arc::clone(&self.catalog), blobs.clone());
@@ -248,7 +246,7 @@ impl Cluster {
         let cluster = Arc::clone(self);
         let released = blocking(move || cluster.cache.take_over(&cluster.local, now));
         if let Ok(Err(error)) = released.await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to move code blobs of a former voter to the cache");
+            tracing::warn!(%error, "failed to move code blobs of a former voter to the cache");
         }
     }
 }

@@ -10,8 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{Cluster, blocking, repair::Check};
 
-const LOG_TARGET: &str = "node::cluster::blobs::serve";
-
 /// Timeout for applying `meta` up to the caller's index.
 const CATCH_UP: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -52,7 +50,7 @@ async fn renew(cluster: Arc<Cluster>, call: RenewBlob) -> bool {
     match blocking(move || cluster.local.renew(&call.sha256)).await {
         Ok(Ok(renewed)) => renewed,
         Ok(Err(error)) => {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to renew code blob");
+            tracing::warn!(%error, "failed to renew code blob");
             false
         }
         Err(_) => false,
@@ -83,7 +81,7 @@ async fn read_part(cluster: Arc<Cluster>, call: ReadBlobPart) -> Option<BlobPart
     match read.await.ok()? {
         Ok(chunk) => chunk.map(|chunk| BlobPart { chunk }),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to read code blob for a peer");
+            tracing::warn!(%error, "failed to read code blob for a peer");
             None
         }
     }

@@ -20,8 +20,6 @@ use whisp_transport::peers::Transfer;
 
 use super::{Cluster, ShareError, blocking, store_in};
 
-const LOG_TARGET: &str = "node::cluster::blobs::upload";
-
 /// Timeout for asking whether a voter has a small blob. A write without a majority must be refused within two seconds.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A part fails after this long without progress. The last part includes an fsync of the whole file.
@@ -143,7 +141,6 @@ impl Cluster {
                 drop(upload);
                 if let Err(SendError((_, Err(cause)))) = sender.send((voter, outcome)).await {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         node = %voter,
                         %cause,
                         "failed to upload code blob to voter; it will fetch the blob if an action references it"

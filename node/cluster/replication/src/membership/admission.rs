@@ -21,8 +21,6 @@ use crate::{
     roster::{NodeProfile, NodeRegistry, Roster},
 };
 
-const LOG_TARGET: &str = "node::cluster::table";
-
 /// A join request with the caller's profile, which is stored in the same write. Binaries before level 5 do not serve it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ProfiledJoin {
@@ -90,7 +88,7 @@ impl Groups {
             Err(refusal) => return Ok(refusal),
         };
         if request.node.is_none() {
-            tracing::info!(target: LOG_TARGET, %node, name = request.request.join.name, "node joined the cluster");
+            tracing::info!(%node, name = request.request.join.name, "node joined the cluster");
         }
         let members = self.node_table()?.value;
         let members = members.members().map(|entry| (entry.node, entry.address.clone())).collect();

@@ -36,8 +36,6 @@ use crate::{
     timing::{Configured, startup},
 };
 
-const LOG_TARGET: &str = "node::cluster::bootstrap";
-
 /// Timeout of one peer request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer, because the member commits the join before it responds. A repeated request finds that commit.
@@ -198,7 +196,7 @@ pub(super) async fn join_again(
             }
             Admission::TooOld { required } => return Err(too_old(required)),
             Admission::Failed(cause) => {
-                tracing::warn!(target: LOG_TARGET, address, cause, "failed to send this node's address to a member")
+                tracing::warn!(address, cause, "failed to send this node's address to a member")
             }
         }
     }
@@ -284,12 +282,7 @@ pub async fn name_strangers(peers: Peers, store: Store, address: String, join: V
     let greet = Greet { address };
     for other in unknown {
         if let Err(PeerError::Refused(cause)) = peers.call_address(&other, &greet, ASK_TIMEOUT).await {
-            tracing::warn!(
-                target: LOG_TARGET,
-                address = other,
-                cause,
-                "join address refused this node; staying in the current cluster"
-            );
+            tracing::warn!(address = other, cause, "join address refused this node; staying in the current cluster");
         }
     }
 }
@@ -374,7 +367,6 @@ impl<'a> Newcomer<'a> {
                 next_log = Instant::now() + LOG_DELAYS.1;
                 let follows = self.follows.lock().clone();
                 tracing::info!(
-                    target: LOG_TARGET,
                     nodes = ?self.config.join,
                     new = ?waiting,
                     expected,
@@ -424,12 +416,12 @@ impl<'a> Newcomer<'a> {
             }
             Ok(Admission::TooOld { required }) => Err(too_old(required)),
             Ok(Admission::Failed(cause)) => {
-                tracing::warn!(target: LOG_TARGET, address, cause, "member rejected the join request; retrying");
+                tracing::warn!(address, cause, "member rejected the join request; retrying");
                 tokio::time::sleep(REJECTED_DELAY).await;
                 Ok(None)
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, address, %error, "join request failed; retrying");
+                tracing::debug!(address, %error, "join request failed; retrying");
                 Ok(None)
             }
         }

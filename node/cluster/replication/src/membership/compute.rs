@@ -19,8 +19,6 @@ use crate::{
     roster::NodeProfile,
 };
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 /// Interval between the requests of a node without a read lease.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -76,7 +74,7 @@ impl Readmission {
             addresses.extend(registry.storage_nodes().filter_map(|node| peers.address(node)));
         }
         if let Err(error) = bootstrap::join_again(peers, store, &addresses, &self.call).await {
-            tracing::error!(target: LOG_TARGET, %error, "failed to rejoin the cluster");
+            tracing::error!(%error, "failed to rejoin the cluster");
         }
     }
 }

@@ -15,8 +15,6 @@ use crate::{
     roster::{NodeRegistry, Roster},
 };
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 /// How long a silent compute node stays a member at most. Short, because it loses nothing and rejoins by itself.
 const COMPUTE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -73,10 +71,10 @@ impl Absences {
         }
         for node in gone {
             if next.roster.role(node).stores_data() {
-                tracing::warn!(target: LOG_TARGET, %node, "evicting a node that stays down");
+                tracing::warn!(%node, "evicting a node that stays down");
                 next.roster.evicted.insert(node);
             } else if next.roster.needed_settings(node).is_empty() {
-                tracing::info!(target: LOG_TARGET, %node, "dropping a silent compute node");
+                tracing::info!(%node, "dropping a silent compute node");
                 next.depart(node);
             }
         }

@@ -33,8 +33,6 @@ use crate::raft::{
     leader::Leader,
 };
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 /// A process that takes longer to identify itself counts as gone.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Includes the member's probe.
@@ -218,14 +216,14 @@ impl IdentityCheck {
     fn reject_if_lost(&self, Acknowledged { group, index }: Acknowledged) -> bool {
         let Some(group) = GroupId::of_number(group) else { return false };
         let has_lost = has_lost(&self.0.store, group, index).unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %group, %error, "failed to read the end of the log");
+            tracing::error!(%group, %error, "failed to read the end of the log");
             false
         });
         if has_lost {
-            tracing::error!(target: LOG_TARGET, %group, index, "the log lacks an entry that this node acknowledged");
+            tracing::error!(%group, index, "the log lacks an entry that this node acknowledged");
             let rejection = Rejection::RolledBack(self.0.node);
             if let Err(error) = fs::write(&self.0.marker, format!("{rejection}\n")) {
-                tracing::error!(target: LOG_TARGET, %error, "failed to mark the data directory as outdated");
+                tracing::error!(%error, "failed to mark the data directory as outdated");
             }
             self.reject(rejection);
         }

@@ -33,8 +33,6 @@ use crate::{
     roster::NodeRegistry,
 };
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 /// Intervals between rounds, with and without pending changes.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -228,7 +226,7 @@ impl Reconciler {
             match tokio::time::timeout(self.groups.timers().latency.extend(STEP_TIMEOUT), step).await {
                 Ok(Ok(more)) => busy |= more,
                 Ok(Err(error)) => {
-                    tracing::warn!(target: LOG_TARGET, %group, error, "failed to change group membership; retrying");
+                    tracing::warn!(%group, error, "failed to change group membership; retrying");
                     busy = true;
                 }
                 Err(_elapsed) => busy = true,
@@ -293,7 +291,7 @@ impl Reconciler {
                 self.groups.reads().grow();
             }
             let address = registry.table.get(NodeId(*node)).map_or_else(String::new, |entry| entry.address.clone());
-            tracing::info!(target: LOG_TARGET, %group, node, address, "adding learner");
+            tracing::info!(%group, node, address, "adding learner");
             let added = raft.add_learner(*node, BasicNode::new(address), false).await;
             return added.map(|_| true).map_err(|error| text(&error));
         }
@@ -331,7 +329,7 @@ impl Reconciler {
             if !keeps_quorum(&goal, &voters, &progress.confirm(raft, goal.clone()).await) {
                 return Ok(true);
             }
-            tracing::info!(target: LOG_TARGET, %group, voters = ?goal, "changing voters");
+            tracing::info!(%group, voters = ?goal, "changing voters");
             let _voters = self.groups.lock_voters(group).await;
             let changed = raft.change_membership(goal, true).await;
             return changed.map(|_| true).map_err(|error| text(&error));
@@ -339,7 +337,7 @@ impl Reconciler {
 
         let extra: BTreeSet<u64> = nodes.into_iter().filter(|node| !wanted.includes(*node)).collect();
         if !extra.is_empty() {
-            tracing::info!(target: LOG_TARGET, %group, nodes = ?extra, "removing nodes from group");
+            tracing::info!(%group, nodes = ?extra, "removing nodes from group");
             let changed = raft.change_membership(ChangeMembers::<u64, BasicNode>::RemoveNodes(extra), true).await;
             return changed.map(|_| true).map_err(|error| text(&error));
         }
@@ -426,7 +424,6 @@ pub async fn step_down(groups: &Groups, may_lead: impl Fn(NodeId) -> bool) {
     for (group, outcome) in join_all(transfers).await {
         if let Err(error) = outcome {
             tracing::warn!(
-                target: LOG_TARGET,
                 %group,
                 error,
                 "failed to transfer leadership; the group will elect a leader after this node stops"
@@ -451,7 +448,7 @@ pub(crate) async fn transfer(groups: &Groups, group: GroupId, raft: &Raft, succe
     if !keeps_vote.await.map_err(|error| error.to_string())? {
         return Err(format!("node {successor} is losing its vote"));
     }
-    tracing::info!(target: LOG_TARGET, %group, to = %successor, "transferring leadership");
+    tracing::info!(%group, to = %successor, "transferring leadership");
     // The guard suspends lease grants until the transfer succeeds or fails.
     let has_leases = group == GroupId::Meta && !makes(Mistake::HandsOverDuringLeases);
     let _leases = if has_leases { Some(groups.reads().end_all().await) } else { None };

@@ -24,8 +24,6 @@ use crate::{
     roster::{NodeRegistry, Roster},
 };
 
-const LOG_TARGET: &str = "node::cluster::shards";
-
 /// Replication factor, given enough nodes.
 pub(super) const REPLICAS: usize = 3;
 /// Interval between checks whether a departing replica can be deleted.
@@ -149,7 +147,7 @@ pub(crate) async fn place(
     if next == now.value {
         return Ok(());
     }
-    tracing::info!(target: LOG_TARGET, members = nodes.len(), "rebalancing shards");
+    tracing::info!(members = nodes.len(), "rebalancing shards");
     // After a conflicting update, the next round recomputes the map.
     let written = groups.change_setting(ShardMap::SETTING, Some(now.revision), &next).await;
     written.map(drop).map_err(|error| error.to_string())
@@ -222,7 +220,7 @@ async fn round(groups: &Groups) -> Result<bool, PassError> {
         let (wanted, hosted) = (is_wanted(&map.value, shard, groups.node()), groups.hosted(GroupId::Shard(shard)));
         match hosted {
             None if wanted => {
-                tracing::info!(target: LOG_TARGET, %shard, "opening shard replica");
+                tracing::info!(%shard, "opening shard replica");
                 groups.host().open(GroupId::Shard(shard)).await?;
             }
             Some(raft) if !wanted => leaving |= !leave(groups, shard, &raft).await?,
@@ -243,7 +241,7 @@ async fn leave(groups: &Groups, shard: ShardId, raft: &Raft) -> Result<bool, Pas
     if members.contains(&groups.node()) {
         return Ok(false);
     }
-    tracing::info!(target: LOG_TARGET, %shard, "removing shard replica");
+    tracing::info!(%shard, "removing shard replica");
     let group = GroupId::Shard(shard);
     groups.close(group);
     raft.shutdown().await?;

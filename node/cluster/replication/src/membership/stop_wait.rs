@@ -14,8 +14,6 @@ use super::{
 };
 use crate::{health::ReplicaState, raft::Groups};
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The voters that a stopping node waits for, and the groups that need them.
@@ -32,7 +30,7 @@ pub async fn await_replacements(groups: &Groups, timeout: Duration) -> bool {
     let mut logged: Option<BTreeSet<NodeId>> = None;
     loop {
         let awaited: AwaitedVoters = survey(groups).await.unwrap_or_else(|error| {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to check whether a quorum needs this node");
+            tracing::warn!(%error, "failed to check whether a quorum needs this node");
             AwaitedVoters::default()
         });
         if awaited.voters.is_empty() {
@@ -41,7 +39,6 @@ pub async fn await_replacements(groups: &Groups, timeout: Duration) -> bool {
         let (voters, needing) = describe(groups, &awaited);
         if logged.as_ref() != Some(&awaited.voters) {
             tracing::warn!(
-                target: LOG_TARGET,
                 "waiting for {voters} to catch up, because {needing} would have no quorum without this node; \
                  a second signal stops immediately"
             );
@@ -50,7 +47,6 @@ pub async fn await_replacements(groups: &Groups, timeout: Duration) -> bool {
         sleep(POLL_INTERVAL.min(timeout.saturating_sub(began.elapsed()))).await;
         if began.elapsed() >= timeout {
             tracing::warn!(
-                target: LOG_TARGET,
                 "drain_timeout has expired; writes to {needing} fail until {voters} can vote or this node returns"
             );
             return true;

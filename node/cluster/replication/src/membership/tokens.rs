@@ -6,8 +6,6 @@ use sha2::{Digest, Sha256};
 
 use crate::raft::{Groups, Setting};
 
-const LOG_TARGET: &str = "node::cluster::token";
-
 /// What operators and joining nodes are told during a rotation.
 pub const UNFINISHED: &str = "a rotation of the cluster token is unfinished, so the old token may still work and no \
                               node can join; finish it with `whisp token rotate`";
@@ -33,7 +31,6 @@ pub(crate) fn accepts_configured(tokens: &Tokens, configured: &str) -> bool {
     let is_retired = tokens.retired.contains(&fingerprint(configured));
     if is_retired {
         tracing::warn!(
-            target: LOG_TARGET,
             "the configured cluster token was replaced by a rotation; using the one in the data directory; set --token, \
              WHISP_TOKEN or cluster.token to what `whisp token` prints"
         );

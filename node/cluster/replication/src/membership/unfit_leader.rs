@@ -16,8 +16,6 @@ use crate::{
     raft::Groups,
 };
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 /// Interval between checks for groups that this node still leads, or leads again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Lets the reports of peers catch up with a fault that they share with this node.
@@ -69,7 +67,7 @@ async fn transfer_all(groups: &Groups, successor: impl Fn(GroupId, &Raft) -> Opt
         transfers.push(async move {
             // If the request is lost, the voters elect a leader themselves, because heartbeats end with it.
             if let Err(error) = transfer(groups, group, &raft, successor).await {
-                tracing::warn!(target: LOG_TARGET, %group, error, "failed to transfer leadership to a healthier node");
+                tracing::warn!(%group, error, "failed to transfer leadership to a healthier node");
             }
         });
     }

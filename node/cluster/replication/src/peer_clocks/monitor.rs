@@ -20,8 +20,6 @@ use super::{
 };
 use crate::raft::{Groups, node_table::read_registry};
 
-const LOG_TARGET: &str = "node::cluster::clocks";
-
 /// Interval between comparisons while this clock is right and has not jumped.
 const CALM_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between checks for a jump, and between all other comparisons. Shorter than an election timeout.
@@ -199,15 +197,17 @@ fn log_change(before: ClockVerdict, now: ClockVerdict) {
     match now {
         _ if std::mem::discriminant(&before) == std::mem::discriminant(&now) => {}
         ClockVerdict::Wrong { ahead_ms } => tracing::warn!(
-            target: LOG_TARGET,
             ahead_ms,
             "this node's clock is wrong; using the cluster's time, and giving up feeds and leadership"
         ),
         ClockVerdict::Disputed { spread_ms } => {
-            tracing::warn!(target: LOG_TARGET, spread_ms, "the nodes' clocks differ, and no majority agrees; the earliest decides what is due");
+            tracing::warn!(
+                spread_ms,
+                "the nodes' clocks differ, and no majority agrees; the earliest decides what is due"
+            );
         }
         ClockVerdict::Right if before != ClockVerdict::Unknown => {
-            tracing::info!(target: LOG_TARGET, "this node's clock agrees with the cluster's again");
+            tracing::info!("this node's clock agrees with the cluster's again");
         }
         ClockVerdict::Right | ClockVerdict::Unknown => {}
     }

@@ -19,8 +19,6 @@ use whisp_transport::peers::{PeerError, Peers};
 
 use self::transfers::Transfers;
 
-const LOG_TARGET: &str = "node::cluster::raft_network";
-
 const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A follower has acknowledged the log of a group up to a committed `index`.
@@ -70,13 +68,13 @@ impl Acknowledgements {
     /// Tells `node` that it had acknowledged `index`. If it stays a member, the record is dropped so that it can catch up.
     pub async fn challenge(self, peers: Peers, node: NodeId, group: GroupId, index: u64) {
         match peers.call(node, &Acknowledged { group: group.number(), index }, CHALLENGE_TIMEOUT).await {
-            Ok(true) => tracing::warn!(target: LOG_TARGET, %group, %node, "follower has lost entries and exits"),
+            Ok(true) => tracing::warn!(%group, %node, "follower has lost entries and exits"),
             Ok(false) | Err(PeerError::Unserved(_)) => {
-                tracing::info!(target: LOG_TARGET, %group, %node, "sending a follower entries that it had before");
+                tracing::info!(%group, %node, "sending a follower entries that it had before");
                 self.indexes.lock().remove(&(node, group));
             }
             // Its next denial repeats the call.
-            Err(error) => tracing::debug!(target: LOG_TARGET, %group, %node, %error, "failed to challenge follower"),
+            Err(error) => tracing::debug!(%group, %node, %error, "failed to challenge follower"),
         }
     }
 }

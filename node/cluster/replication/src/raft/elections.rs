@@ -5,8 +5,6 @@ use std::time::Duration;
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver};
 use raft_store::{Raft, Timers};
 
-const LOG_TARGET: &str = "node::cluster::group";
-
 /// With a shorter `election_max`, openraft's additional wait stays as a margin against scheduling delays.
 const PROMPT_FROM: Duration = Duration::from_millis(500);
 /// Delay after `election_max`, in milliseconds. The minimum lets the other followers' promises expire, and the random
@@ -29,7 +27,7 @@ pub(super) async fn enable(raft: Raft, timers: Timers, silence: Duration, left: 
     raft.runtime_config().elect(true);
     let alone_votes = raft.voter_ids().eq([*raft.node_id()]);
     if alone_votes && let Err(error) = raft.trigger().elect(false).await {
-        tracing::debug!(target: LOG_TARGET, %error, "group stopped before its election");
+        tracing::debug!(%error, "group stopped before its election");
     }
     campaign_promptly(raft, timers).await;
 }

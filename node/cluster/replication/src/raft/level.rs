@@ -8,8 +8,6 @@ use whisp_base::task;
 
 use super::{Groups, ProposeError};
 
-const LOG_TARGET: &str = "node::cluster::raft";
-
 impl Groups {
     /// The cluster's level as applied on this node. Reads the store only while the level is below the newest.
     pub fn feature_level(&self) -> FeatureLevel {
@@ -25,7 +23,7 @@ impl Groups {
             }
             Err(error) => {
                 // Levels only rise, so the last known one is safe.
-                tracing::error!(target: LOG_TARGET, %error, "failed to read the feature level");
+                tracing::error!(%error, "failed to read the feature level");
                 known
             }
         }

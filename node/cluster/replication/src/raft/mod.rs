@@ -86,8 +86,6 @@ pub use self::{
 };
 use crate::shared_index::SharedIndex;
 
-const LOG_TARGET: &str = "node::cluster::raft";
-
 /// Maximum encoded size of a command or op, in bytes. Leaves space for the entry's envelope.
 pub const MAX_COMMAND: usize = MAX_ENTRY - 1024;
 /// A write that is not answered by then is refused with 503; its outcome is unknown. Longer on slow disks and links.
@@ -282,7 +280,7 @@ impl Groups {
         self.0.peers.stop().await;
         for (_, raft) in self.hosted_groups() {
             if let Err(error) = raft.shutdown().await {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to shut down Raft group cleanly");
+                tracing::warn!(%error, "failed to shut down Raft group cleanly");
             }
         }
         self.0.hosted.write().clear();

@@ -8,8 +8,6 @@ use raft_store::{Store, StoreError};
 use super::{Groups, ProposeError, Setting, group};
 use crate::roster::{NodeRegistry, Roster};
 
-const LOG_TARGET: &str = "node::cluster::table";
-
 /// The roster as of a count of [`super::notifications::Notifications::cluster_changes`].
 pub(super) type CachedRoster = parking_lot::RwLock<(Option<u64>, Arc<Roster>)>;
 
@@ -54,7 +52,7 @@ impl Groups {
                 roster
             }
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "failed to read the roster; using the last one");
+                tracing::error!(%error, "failed to read the roster; using the last one");
                 cached
             }
         }

@@ -42,8 +42,6 @@ use super::{
 };
 use crate::shared_index::SharedIndex;
 
-const LOG_TARGET: &str = "node::cluster::raft";
-
 /// Arguments of [`Groups::start`].
 pub struct Setup {
     pub node: NodeId,
@@ -108,7 +106,6 @@ impl Opening {
                 if group::setting::<ClusterSettings>(&host.store, ClusterSettings::SETTING)?.is_none() {
                     let address = &host.address;
                     tracing::info!(
-                        target: LOG_TARGET,
                         "waiting for the leader to replicate the cluster state to {address} (--advertise-addr)"
                     );
                 }

@@ -20,8 +20,6 @@ use whisp_base::clock::boot_now;
 use super::{leader::read_index, timers::NodeTimers};
 use crate::leases::{Ended, Holder, Leases, Lengths, Quorum, RENEW_EVERY, RENEW_UNUSED_EVERY, RaftClock};
 
-const LOG_TARGET: &str = "node::cluster::reads";
-
 /// A session expires after this long without a heartbeat.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum time that a node gets to send a heartbeat after an election, however long it has been silent.
@@ -206,7 +204,7 @@ impl Reads {
     /// The newest session of each node, and those before them, which are closed.
     fn sessions(&self) -> Vec<(SessionId, bool)> {
         let newest = self.meta.sessions().unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "failed to read sessions");
+            tracing::error!(%error, "failed to read sessions");
             Vec::new()
         });
         let with_former = newest.into_iter().flat_map(|newest| {

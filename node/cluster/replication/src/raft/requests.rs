@@ -27,8 +27,6 @@ use crate::raft::{
     query,
 };
 
-const LOG_TARGET: &str = "node::cluster::raft::requests";
-
 /// How long an invocation waits for a read index before it uses local state, on fast disks and links.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(50);
 /// Backoff of [`Groups::insist_shard`].
@@ -191,7 +189,7 @@ impl Groups {
         loop {
             match self.deliver_shard(shard, op.clone()).await {
                 Err(error) if error.may_pass() => {
-                    tracing::debug!(target: LOG_TARGET, %shard, %error, "shard op not committed; retrying");
+                    tracing::debug!(%shard, %error, "shard op not committed; retrying");
                     backoff.sleep().await;
                 }
                 outcome => return outcome,

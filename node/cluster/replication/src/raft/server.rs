@@ -34,8 +34,6 @@ use super::{
     timers::NodeTimers,
 };
 
-const LOG_TARGET: &str = "node::cluster::raft_network";
-
 /// How long a follower waits for disk space before it rejects a request. This paces the leader's retries.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -253,7 +251,7 @@ impl Incoming {
                 if let Entry::Occupied(previous) = previous {
                     drop(previous.remove());
                 }
-                tracing::info!(target: LOG_TARGET, %group, from = caller.name, "receiving a snapshot");
+                tracing::info!(%group, from = caller.name, "receiving a snapshot");
                 Receiving { transfer: part.transfer, number: 0, receiver: self.store.receive_snapshot(group) }
             }
             _ => return Err(PARTS_MISSING.to_owned()),

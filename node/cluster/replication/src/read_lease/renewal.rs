@@ -31,8 +31,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "node::cluster::reads";
-
 /// Timeout of one renewal request, unless two heartbeat intervals are longer.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(200);
 /// A session expires after this long without progress in `meta`. Longer on slow disks and links.
@@ -130,7 +128,7 @@ fn expire_failed(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
                 true => format!("no heartbeat from node for {SESSION_TIMEOUT:?}"),
                 false => "node has stopped applying changes".to_owned(),
             };
-            tracing::warn!(target: LOG_TARGET, %session, "{cause}; expiring its session");
+            tracing::warn!(%session, "{cause}; expiring its session");
             // Never forwarded: the next leader must judge liveness from its own observations.
             let body = CommandBody::Meta { origin: None, command: MetaCommand::ExpireSession { session } };
             let written =
@@ -142,7 +140,7 @@ fn expire_failed(groups: &Groups, reads: &Arc<Reads>, meta: &Raft) {
                     reads.leases.with(|grants| grants.closed(session))
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(target: LOG_TARGET, %session, ?error, "failed to expire session"),
+                Err(error) => tracing::warn!(%session, ?error, "failed to expire session"),
             }
         }
         reads.expiring.store(false, Ordering::SeqCst);

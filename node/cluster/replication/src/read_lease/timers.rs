@@ -19,8 +19,6 @@ use whisp_transport::peers::Peers;
 
 use crate::raft::group;
 
-const LOG_TARGET: &str = "node::cluster::timers";
-
 /// Short, because the peer may be down, but enough for the four round trips of a first call.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -72,7 +70,7 @@ pub async fn agree(
         match answer {
             Ok(theirs) if theirs != mine => differ.push(TimersError::differ(timers, theirs.into(), &address)),
             Ok(_) => alike += 1,
-            Err(error) => tracing::debug!(target: LOG_TARGET, address, %error, "failed to get Raft timers from peer"),
+            Err(error) => tracing::debug!(address, %error, "failed to get Raft timers from peer"),
         }
     }
     let must_end = !in_session || differ.len() >= alike;

@@ -15,8 +15,6 @@ use whisp_transport::peers::PeerError;
 use super::lifecycle::Waiting;
 use crate::raft::Groups;
 
-const LOG_TARGET: &str = "node::cluster::keeper";
-
 /// The maximum number of ids in one message to their owner.
 const NOTIFY_BATCH: usize = 4096;
 /// Timeout for notifying an owner. It is short, because waiting for a lost owner delays handling its session's expiry.
@@ -74,7 +72,7 @@ impl OwnerNotifier {
                 Err(PeerError::Unserved(_)) => undelivered.is_opening = true,
                 Err(error) => {
                     let shard = self.shard;
-                    tracing::debug!(target: LOG_TARGET, %shard, %owner, %error, "failed to notify owner of assigned work");
+                    tracing::debug!(%shard, %owner, %error, "failed to notify owner of assigned work");
                     undelivered.unconfirmed.insert(owner, work);
                 }
             }

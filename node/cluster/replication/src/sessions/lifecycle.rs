@@ -16,8 +16,6 @@ use crate::{
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError},
 };
 
-const LOG_TARGET: &str = "node::cluster::session";
-
 /// Retry delay while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The time in which peers learn of a change in this node's health.
@@ -84,7 +82,6 @@ async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, Ses
                 asked += 1;
                 if asked % WARN_EVERY == 0 {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         %error,
                         "waiting for a leader of the cluster; a majority of voters must be running"
                     );
@@ -97,7 +94,6 @@ async fn propose(groups: &Groups, command: MetaCommand) -> Result<SessionId, Ses
     match reply {
         MetaReply::SessionOpened { session, closed } => {
             tracing::info!(
-                target: LOG_TARGET,
                 %session,
                 closed = closed.map(tracing::field::display),
                 "session opened"
@@ -160,7 +156,6 @@ pub async fn fence_earlier(groups: &Groups, session: SessionId, node_name: &str)
             lost = fence(groups, shard, before, node_name) => lost,
             () = shards_are_late(groups) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %shard,
                     "shard has no leader; its namespaces accept no work until two of its three replicas are running"
                 );
@@ -184,7 +179,7 @@ pub async fn shards_are_late(groups: &Groups) {
 pub async fn close(groups: &Groups) {
     let Some(session) = groups.session() else { return };
     if let Err(error) = groups.propose_meta(MetaCommand::ExpireSession { session }).await {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to close session; it will expire after a timeout");
+        tracing::warn!(%error, "failed to close session; it will expire after a timeout");
     }
 }
 

@@ -16,8 +16,6 @@ use crate::{
     raft::{Groups, ProposeError},
 };
 
-const LOG_TARGET: &str = "node::cluster::keeper";
-
 /// The interval between passes while a node loses packets. One pass is not enough, because such a node still accepts
 /// new work from its own clients.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -66,7 +64,7 @@ pub(super) async fn release(
     work: Vec<(ActivationId, u32)>,
     cause: &str,
 ) -> Result<(), ProposeError> {
-    tracing::warn!(target: LOG_TARGET, %shard, %owner, count = work.len(), "taking unstarted work from a node that {cause}");
+    tracing::warn!(%shard, %owner, count = work.len(), "taking unstarted work from a node that {cause}");
     let release = |(id, attempt)| groups.insist_shard(shard, ShardOp::Release { id, session: owner, attempt });
     let replies = stream::iter(work).map(release).buffer_unordered(CONCURRENT_RELEASES);
     replies.try_for_each(|_| async { Ok(()) }).await

@@ -42,8 +42,6 @@ use crate::raft::{
     notifications::RecoveryKey,
 };
 
-const LOG_TARGET: &str = "node::cluster::keeper";
-
 /// The number of concurrent assignments. It is high enough to fill log entries, and low enough to avoid timeouts.
 const ASSIGNING: usize = 1024;
 /// A larger batch is read on the blocking pool even if it is cached.
@@ -178,7 +176,6 @@ impl ShardRecovery {
                 let lost = lifecycle::fence(&self.groups, shard, ended, node_name).await?;
                 if lost > 0 {
                     tracing::info!(
-                        target: LOG_TARGET,
                         %shard,
                         session = %ended,
                         lost,

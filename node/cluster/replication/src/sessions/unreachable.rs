@@ -20,8 +20,6 @@ use crate::{
     raft::{Groups, leader::read_index, reads::SESSION_TIMEOUT},
 };
 
-const LOG_TARGET: &str = "node::cluster::keeper";
-
 /// How long a node must be unreachable before its session is ended. The delay leaves time for a voter with a working
 /// link to take the shard over, which interrupts no work.
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -42,7 +40,7 @@ pub(super) async fn run(groups: &Groups, shard: ShardId) {
         for session in sessions {
             let is_overdue = first_seen.entry(session).or_insert_with(Instant::now).elapsed() >= TIMEOUT;
             if is_overdue && let Err(error) = take_back(groups, shard, session).await {
-                tracing::warn!(target: LOG_TARGET, %shard, %session, %error, "failed to take work back; retrying");
+                tracing::warn!(%shard, %session, %error, "failed to take work back; retrying");
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -69,7 +67,7 @@ async fn take_back(groups: &Groups, shard: ShardId, session: SessionId) -> Resul
     let raft = groups.hosted(group).ok_or("the replica has stopped")?;
     read_index(groups.reads(), group, &raft).await.map_err(|_| "no quorum has confirmed this leader")?;
     if groups.propose_meta(MetaCommand::ExpireSession { session }).await? == MetaReply::SessionExpired(true) {
-        tracing::warn!(target: LOG_TARGET, %shard, %session, "expired the session of an unreachable node that held work");
+        tracing::warn!(%shard, %session, "expired the session of an unreachable node that held work");
         groups.counts().session_expired();
     }
     Ok(())

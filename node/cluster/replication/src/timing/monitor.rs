@@ -19,8 +19,6 @@ use crate::{
     read_lease::timers::{TimersError, agree},
 };
 
-const LOG_TARGET: &str = "node::cluster::timers";
-
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between repetitions of the warnings in the log.
@@ -59,7 +57,7 @@ impl Groups {
         let timers = self.timers();
         tokio::time::sleep(timers.silence()).await;
         if let Err(error) = write_record(self.store(), timers.groups(), timers.groups().longest_refusal()).await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to record the Raft timers");
+            tracing::warn!(%error, "failed to record the Raft timers");
         }
     }
 
@@ -75,14 +73,14 @@ impl Groups {
             let is_settled = !self.timers_may_differ() || self.confirm(&answers).await;
             match self.persist_confirmed(persisted).await {
                 Ok(timers) => persisted = timers,
-                Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to persist the cluster's Raft timers"),
+                Err(error) => tracing::warn!(%error, "failed to persist the cluster's Raft timers"),
             }
 
             let warnings = self.timer_report().warnings;
             let already = logged.filter(|(at, _)| at.elapsed() < WARN_INTERVAL).map_or(0, |(_, count)| count);
             if warnings.len() > already {
                 logged = Some((Instant::now(), warnings.len()));
-                warnings.iter().for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
+                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             }
 
             let is_alone = self.are_alone() && self.node_table().is_ok_and(|table| table.value.members().count() == 1);
@@ -105,7 +103,7 @@ impl Groups {
         self.store().sync_async().await?;
         if timers != self.timers().groups() {
             let (meta, shard) = (timers.meta, timers.shards);
-            tracing::info!(target: LOG_TARGET, %meta, %shard, "the cluster's Raft timers differ from this node's");
+            tracing::info!(%meta, %shard, "the cluster's Raft timers differ from this node's");
         }
         Ok(Some(timers))
     }
@@ -144,7 +142,7 @@ impl Groups {
         if is_written {
             let timers = self.timers().groups();
             let (meta, shard) = (timers.meta, timers.shards);
-            tracing::info!(target: LOG_TARGET, %meta, %shard, "all voters confirmed the Raft timers");
+            tracing::info!(%meta, %shard, "all voters confirmed the Raft timers");
         }
         is_written
     }

@@ -27,8 +27,6 @@ use crate::{
     read_lease::timers::{REQUEST_TIMEOUT, TimersError, agree, other_members},
 };
 
-const LOG_TARGET: &str = "node::cluster::timers";
-
 /// From this level on, nodes may run different timers.
 pub(super) const MIXED_TIMERS: FeatureLevel = FeatureLevel::V2;
 
@@ -93,7 +91,7 @@ pub async fn choose(
     };
 
     serve(peers, store.clone(), timers, may_differ);
-    tracing::debug!(target: LOG_TARGET, meta = %timers.meta, shard = %timers.shards, ?silence, "chose Raft timers");
+    tracing::debug!(meta = %timers.meta, shard = %timers.shards, ?silence, "chose Raft timers");
     Ok(Arc::new(NodeTimers::new(timers, silence, may_differ)))
 }
 
@@ -111,7 +109,7 @@ pub(crate) async fn adopt(
     let Timing { running, cluster, may_differ, .. } = match timing_at(peers, address).await {
         Ok(timing) => timing,
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, address, %error, "failed to get Raft timers from member");
+            tracing::debug!(address, %error, "failed to get Raft timers from member");
             return Ok(false);
         }
     };

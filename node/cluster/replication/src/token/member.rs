@@ -18,8 +18,6 @@ use crate::{
     raft::{Groups, PROPOSE_TIMEOUT},
 };
 
-const LOG_TARGET: &str = "node::cluster::token";
-
 /// How many replaced tokens a node recognizes.
 const MAX_RETIRED: usize = 100;
 /// Interval and timeout of a starting node's check that the members accept its token.
@@ -50,7 +48,7 @@ impl Groups {
             let tokens = enter(before.clone(), phase, new);
             if tokens != before {
                 groups.store().set_tokens(&tokens)?;
-                tracing::info!(target: LOG_TARGET, ?phase, "rotating the cluster token");
+                tracing::info!(?phase, "rotating the cluster token");
             }
             groups.peers().set_tokens(&tokens.primary, tokens.secondary.as_deref());
             Ok(groups.peers().calls_with_old_token() as u64)
@@ -66,7 +64,6 @@ impl Groups {
             tokio::time::sleep(PROBE_INTERVAL).await;
             if self.is_token_refused().await {
                 tracing::error!(
-                    target: LOG_TARGET,
                     "the members refuse this node's cluster token; if it was rotated after this node was removed or \
                      its data was copied, join with an empty data directory and `whisp token --join-command`"
                 );

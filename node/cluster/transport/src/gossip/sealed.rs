@@ -17,8 +17,6 @@ use tokio::time::Instant;
 use super::wire::Wire;
 use crate::keyring::Keyring;
 
-const LOG_TARGET: &str = "node::cluster::gossip::sealed";
-
 /// Minimum interval between warnings about unreadable datagrams.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
@@ -55,7 +53,6 @@ impl<W> Sealed<W> {
         if warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
             *warned = Some(Instant::now());
             tracing::warn!(
-                target: LOG_TARGET,
                 %from,
                 unreadable,
                 "failed to decrypt gossip datagram; the sender has a different cluster token or is not a Whisp node"

@@ -25,8 +25,6 @@ use super::{
     wire::Wire,
 };
 
-const LOG_TARGET: &str = "node::cluster::gossip::socket";
-
 /// Opens sockets on one wire, one after the other.
 pub struct Messages {
     wire: Arc<dyn Wire>,
@@ -87,7 +85,7 @@ impl Socket for MessageSocket {
         let message = self.living.tell(&message, Instant::now()).unwrap_or(message);
         for datagram in self.parts.split(message, to) {
             if let Err(error) = self.wire.send(&datagram, to).await {
-                tracing::debug!(target: LOG_TARGET, %to, %error, "failed to send gossip message");
+                tracing::debug!(%to, %error, "failed to send gossip message");
             }
         }
         Ok(())
@@ -102,10 +100,10 @@ impl Socket for MessageSocket {
                         self.detect_loss(from, &message);
                         return Ok((from, message));
                     }
-                    None => tracing::debug!(target: LOG_TARGET, %from, "failed to decode gossip message"),
+                    None => tracing::debug!(%from, "failed to decode gossip message"),
                 },
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "failed to receive gossip message");
+                    tracing::debug!(%error, "failed to receive gossip message");
                     // Avoid a busy loop if the error persists.
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }

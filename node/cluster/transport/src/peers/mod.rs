@@ -68,8 +68,6 @@ pub use self::{
 };
 use crate::keyring::Keyring;
 
-const LOG_TARGET: &str = "node::cluster::peers";
-
 /// Larger control calls use the bulk lane, so that they do not delay heartbeats.
 const LARGE: usize = 128 << 10;
 
@@ -328,7 +326,6 @@ impl Peers {
                     }
                     Err(error) => {
                         tracing::warn!(
-                            target: LOG_TARGET,
                             peer = %caller.name,
                             call = C::ID,
                             %error,

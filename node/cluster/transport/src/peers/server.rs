@@ -34,8 +34,6 @@ use super::{
     lane, socket,
 };
 
-const LOG_TARGET: &str = "node::cluster::peers::server";
-
 /// Interval between keepalives to a peer that is waiting for a response.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Byte budget for one connection's in-flight calls. Each is also charged a fixed overhead, which limits them to
@@ -73,7 +71,7 @@ async fn accept_all(peers: Arc<Inner>, listener: &TcpListener) {
                 handshakes.extend(peers.spawn(Lane::Control, receive(Arc::clone(&peers), stream, from)));
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to accept peer connection");
+                tracing::warn!(%error, "failed to accept peer connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -102,10 +100,10 @@ async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
             peers.spawn(Lane::Control, serve_on_lane(Arc::clone(&peers), stream, greeted));
         }
         Ok(Err(error)) if error.is_refusal() && peers.warning_limiter.allow(from.ip(), Instant::now()) => {
-            tracing::warn!(target: LOG_TARGET, %from, %error, "refused peer connection");
+            tracing::warn!(%from, %error, "refused peer connection");
         }
-        Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %from, %error, "peer handshake failed"),
-        Err(_elapsed) => tracing::debug!(target: LOG_TARGET, %from, "peer handshake timed out"),
+        Ok(Err(error)) => tracing::debug!(%from, %error, "peer handshake failed"),
+        Err(_elapsed) => tracing::debug!(%from, "peer handshake timed out"),
     }
 }
 
@@ -113,7 +111,7 @@ async fn receive(peers: Arc<Inner>, mut stream: TcpStream, from: SocketAddr) {
 async fn serve_on_lane(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
     let first = peers.stopping.run_until_cancelled(timeout(FIRST_CALL_TIMEOUT, first_lane(&peers, &stream))).await;
     let Some(Ok(Ok(lane))) = first else {
-        tracing::debug!(target: LOG_TARGET, peer = %greeted.1.name, "peer sent no call after the handshake");
+        tracing::debug!(peer = %greeted.1.name, "peer sent no call after the handshake");
         return;
     };
     let serving = Arc::clone(&peers);
@@ -123,7 +121,7 @@ async fn serve_on_lane(peers: Arc<Inner>, stream: TcpStream, greeted: Greeted) {
                 let (connection, reader) = serving.open(lane, stream, greeted);
                 serve(serving, connection, reader).await;
             }
-            Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to move peer connection to its runtime"),
+            Err(error) => tracing::warn!(%error, "failed to move peer connection to its runtime"),
         }
     });
 }
@@ -181,7 +179,7 @@ async fn serve(peers: Arc<Inner>, connection: Arc<Connection>, reader: Reader) {
         }
     };
     let (why, _) = inbound.connection.end(&error.to_string());
-    tracing::debug!(target: LOG_TARGET, peer = %caller.name, why, "inbound peer connection closed");
+    tracing::debug!(peer = %caller.name, why, "inbound peer connection closed");
     peers.ended(&inbound.connection);
 }
 
@@ -295,7 +293,7 @@ impl Responder {
     pub async fn answer<A: Serialize>(mut self, answer: A) {
         let size = codec::encoded_len(&answer) as usize;
         if size > MAX_MESSAGE {
-            tracing::error!(target: LOG_TARGET, call = self.call, size, "response to peer exceeds the size limit");
+            tracing::error!(call = self.call, size, "response to peer exceeds the size limit");
             return;
         }
         // If the connection is closed, nobody waits.

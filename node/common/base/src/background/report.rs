@@ -18,8 +18,6 @@ use tokio::time::Instant;
 use super::{BackgroundLoop, LoopScope, loops};
 use crate::metrics::list::{self, Metric};
 
-const LOG_TARGET: &str = "node::background";
-
 /// How long a panic stays a problem. A key is tried again sooner, so a lasting cause stays reported.
 pub(super) const REPORTED_FOR: Duration = Duration::from_secs(900);
 /// Fewer consecutive failures are normal during an election.
@@ -65,9 +63,9 @@ impl BackgroundLoop {
     pub(super) fn report_failure(&self, error: &dyn Display, failures: u32) {
         self.stats.failures.fetch_add(1, Relaxed);
         if failures >= WARN_FROM {
-            tracing::warn!(target: LOG_TARGET, name = self.name, failures, %error, "background loop keeps failing");
+            tracing::warn!(name = self.name, failures, %error, "background loop keeps failing");
         } else {
-            tracing::debug!(target: LOG_TARGET, name = self.name, %error, "background loop failed; retrying");
+            tracing::debug!(name = self.name, %error, "background loop failed; retrying");
         }
     }
 
@@ -77,7 +75,7 @@ impl BackgroundLoop {
         let formatted = panic.downcast_ref::<String>().map(String::as_str);
         let cause = formatted.or(panic.downcast_ref::<&str>().copied());
         let key = key.map(ToString::to_string);
-        tracing::error!(target: LOG_TARGET, name = self.name, key, cause, "background loop panicked; retrying");
+        tracing::error!(name = self.name, key, cause, "background loop panicked; retrying");
     }
 
     /// Leaves the panic's message to the log, because it may quote a user's data.

@@ -19,8 +19,6 @@ use crate::{
     uploads::{self, Uploads},
 };
 
-const LOG_TARGET: &str = "node::entities::actions";
-
 /// The large files that the code of `action` sees.
 pub fn visible(action: &Action) -> Vec<CodeFile> {
     let mut files = CodeFiles::of(action).files;
@@ -72,7 +70,7 @@ pub(super) async fn store(
 
 fn not_stored(error: EntityError) -> BuildError {
     if matches!(error.code(), ErrorCode::Internal | ErrorCode::Unavailable) {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to store a build's large file");
+        tracing::warn!(%error, "failed to store a build's large file");
     }
     BuildError::Failed { cause: format!("its large files cannot be stored. {}", error.text()), output: Vec::new() }
 }

@@ -22,8 +22,6 @@ use super::{
     failures::FailedLogins,
 };
 
-const LOG_TARGET: &str = "node::auth::authenticate";
-
 /// Longer headers are not decoded; a credential has 101 characters.
 const MAX_HEADER: usize = 1024;
 
@@ -217,11 +215,7 @@ impl Authenticator {
         let Kind::User { sealed, .. } = &credential.kind else { return None };
         let key = self.key.unseal(uuid, sealed);
         if key.is_none() {
-            tracing::error!(
-                target: LOG_TARGET,
-                uuid,
-                "failed to decrypt a stored key: it was encrypted with a different data key"
-            );
+            tracing::error!(uuid, "failed to decrypt a stored key: it was encrypted with a different data key");
         }
         key.map(|key| format!("{uuid}:{key}"))
     }

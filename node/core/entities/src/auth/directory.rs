@@ -22,8 +22,6 @@ use super::{
     role_keys::index::{Index, NamedKey},
 };
 
-const LOG_TARGET: &str = "node::auth::directory";
-
 /// The subjects and named keys in `meta` as of the last applied entry. [`Directory::meta_applied`] runs before a write is
 /// acknowledged, so a deleted or blocked key is rejected from then on.
 pub struct Directory {
@@ -136,7 +134,6 @@ impl Directory {
                     }
                     Err(error) => {
                         tracing::error!(
-                            target: LOG_TARGET,
                             %error,
                             "failed to read users from the store; all logins will fail"
                         );
@@ -265,7 +262,7 @@ impl State {
             Ok(subject) => self.add_subject(subject),
             // Written by a newer version, or damaged: that subject cannot log in, the others can.
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, subject = name, %error, "failed to decode a stored subject")
+                tracing::error!(subject = name, %error, "failed to decode a stored subject")
             }
         }
     }

@@ -7,8 +7,6 @@ use std::{
 
 use parking_lot::Mutex;
 
-const LOG_TARGET: &str = "node::auth::failures";
-
 /// Maximum number of tracked addresses. Failures from further addresses count as over the limit.
 const MAX_ADDRESSES: usize = 4096;
 
@@ -36,13 +34,13 @@ impl FailedLogins {
 
     /// Counts a failure and returns whether it exceeds the limit. Logs the first excess of an address in each minute.
     pub fn failed(&self, source: IpAddr, now_ms: u64) -> bool {
-        tracing::debug!(target: LOG_TARGET, client = %source, "login failed");
+        tracing::debug!(client = %source, "login failed");
         if self.limit == 0 {
             return false;
         }
         let Some(count) = self.counts.increment(source, now_ms) else { return true };
         if count == u64::from(self.limit) + 1 {
-            tracing::warn!(target: LOG_TARGET, client = %source, limit = self.limit, "too many failed logins");
+            tracing::warn!(client = %source, limit = self.limit, "too many failed logins");
         }
         count > self.limit.into()
     }

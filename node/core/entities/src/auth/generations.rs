@@ -10,8 +10,6 @@ use protocol::{EntityName, Revision, codec, identity::UserDeletion, purge::Purge
 
 use super::{Authenticator, Directory};
 
-const LOG_TARGET: &str = "node::auth::generations";
-
 /// Reads this node's replica. Cheap to clone.
 #[derive(Clone)]
 pub struct Generations(Arc<Directory>);
@@ -72,7 +70,7 @@ impl GenerationIndex {
     /// Follows a [`PurgeMarker`].
     pub fn put_marker(&mut self, key: &str, value: &[u8]) {
         let (Ok(namespace), Ok(PurgeMarker { generation })) = (EntityName::new(key), codec::decode(value)) else {
-            return tracing::error!(target: LOG_TARGET, namespace = key, "failed to decode the marker of a purge");
+            return tracing::error!(namespace = key, "failed to decode the marker of a purge");
         };
         let current = self.current(&namespace);
         let since_ms = if current.number == generation { current.since_ms } else { 0 };

@@ -2,8 +2,6 @@
 
 use super::{Credentials, NewUser, UserError, Users};
 
-const LOG_TARGET: &str = "node::auth::guest";
-
 /// OpenWhisk's well-known key of the subject `guest`: everybody has it.
 pub const GUEST_KEY: &str =
     "23bc46b1-71f6-4ed5-8c54-816aa4f8c502:123zO3xZCLrMN6v2BKK1dXYFpXlPkccOFqm12CdAsMgRU4VrNZ9lyGVCGuMDGIwP";
@@ -42,7 +40,7 @@ pub async fn remove_guest(users: &Users) -> Result<(), UserError> {
     }
     let remove = async {
         let found = users.whois(&credentials).await?;
-        tracing::warn!(target: LOG_TARGET, "removing the guest key left by an earlier start with --dev");
+        tracing::warn!("removing the guest key left by an earlier start with --dev");
         users.delete(&found.subject, Some(found.namespace.as_str())).await
     };
     match remove.await {

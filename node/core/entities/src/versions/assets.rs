@@ -11,8 +11,6 @@ use protocol::{
 use super::archived;
 use crate::{Source, resolved::ResolvedAction, rollouts::RolloutLog};
 
-const LOG_TARGET: &str = "node::entities::versions";
-
 /// How long a version's assets outlive its service.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// The replaced versions that a request for a missing asset searches.
@@ -81,7 +79,7 @@ pub(super) fn read_retired(
             Ok((version, _)) => AssetSource::of(&version, id.revision),
             // A concurrent write may have deleted it. In any case, it must not take the app down.
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "skipped the assets of an earlier version");
+                tracing::debug!(%error, "skipped the assets of an earlier version");
                 None
             }
         };

@@ -20,8 +20,6 @@ use whisp_cluster::raft::{Groups, ProposeError};
 
 pub use self::document::document;
 
-const LOG_TARGET: &str = "node::activations::dead_letters";
-
 /// Dead letters that one read or purge handles.
 pub const PAGE: u32 = 200;
 
@@ -109,7 +107,7 @@ impl DeadLetters {
 
     async fn delete(&self, namespace: &EntityName, ids: Vec<ActivationId>, subject: &str) -> Result<(), ProposeError> {
         // Logged first, because an op that times out may still commit.
-        tracing::info!(target: LOG_TARGET, %namespace, subject, ?ids, "purging dead letters");
+        tracing::info!(%namespace, subject, ?ids, "purging dead letters");
         let count = ids.len() as u64;
         let op = ShardOp::Retry(Arc::new(RetryOp::Purge { namespace: namespace.clone(), ids }));
         match self.groups.propose_shard(self.groups.shard_of(namespace), op).await? {

@@ -26,8 +26,6 @@ use raft_store::StoreError;
 use whisp_base::{background, clock, metrics::list};
 use whisp_cluster::raft::Groups;
 
-const LOG_TARGET: &str = "node::activations::ordering";
-
 const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a sample is at least this multiple of its duration, which limits sampling to 2% of a core.
@@ -89,7 +87,7 @@ impl OrderingGauges {
                     logged_at = Some(began);
                 }
                 Ok(_) => {}
-                Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to read the ordering keys"),
+                Err(error) => tracing::error!(%error, "failed to read the ordering keys"),
             }
             *self.0.lock() = sample.ok();
             tokio::time::sleep(SAMPLE_INTERVAL.max(began.elapsed() * PAUSE_FACTOR)).await;
@@ -126,7 +124,6 @@ impl Sample {
     fn log_overdue(&self) {
         for key in self.overdue() {
             tracing::warn!(
-                target: LOG_TARGET,
                 namespace = %key.namespace,
                 action = %key.action,
                 activation_id = %key.head.root.id,

@@ -13,8 +13,6 @@ use whisp_cluster::{
     raft::{Groups, ProposeError},
 };
 
-const LOG_TARGET: &str = "node::activations::retention";
-
 /// Interval between expiry rounds. An idle round costs one small log entry per shard.
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// Replaces [`INTERVAL`] for the soak benchmark, whose days last minutes.
@@ -58,7 +56,7 @@ pub async fn run_with(groups: Groups, retention: LiveSetting<Duration>) {
                 expire_keys(&groups).await;
             }
             Some(false) => {
-                tracing::warn!(target: LOG_TARGET,
+                tracing::warn!(
                     now_ms,
                     ?others,
                     "skipping record expiry: local clock disagrees with other nodes; check time synchronization"
@@ -79,7 +77,7 @@ pub async fn run_with(groups: Groups, retention: LiveSetting<Duration>) {
 fn interval() -> Duration {
     let Some(seconds) = test_hooks::value(INTERVAL_HOOK) else { return INTERVAL };
     let interval = seconds.parse().map_or(INTERVAL, Duration::from_secs).max(FLUSH_DELAY);
-    tracing::warn!(target: LOG_TARGET, hook = INTERVAL_HOOK, ?interval, "a test hook is set");
+    tracing::warn!(hook = INTERVAL_HOOK, ?interval, "a test hook is set");
     interval
 }
 
@@ -87,7 +85,7 @@ fn interval() -> Duration {
 async fn flush(groups: &Groups) {
     let store = groups.store().clone();
     if let Err(error) = background::blocking(move || store.flush_memtables()).await {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to flush the store; retrying in an hour");
+        tracing::warn!(%error, "failed to flush the store; retrying in an hour");
     }
 }
 
@@ -100,10 +98,10 @@ fn first_kept_day(now_ms: u64, retention: Duration) -> u32 {
 async fn expire_records(groups: &Groups, now_ms: u64, retention: Duration) {
     match groups.setting::<u64>(RESTORED_SETTING) {
         Ok(Some(restored)) if Duration::from_millis(now_ms.saturating_sub(restored.value)) < retention => {
-            tracing::info!(target: LOG_TARGET, "skipping record expiry: the cluster was restored recently");
+            tracing::info!("skipping record expiry: the cluster was restored recently");
         }
         Ok(_) => drop_before(groups, first_kept_day(now_ms, retention)).await,
-        Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to read a setting; retrying in an hour"),
+        Err(error) => tracing::warn!(%error, "failed to read a setting; retrying in an hour"),
     }
 }
 
@@ -113,7 +111,6 @@ async fn drop_before(groups: &Groups, day: u32) {
             Ok(ShardReply::DroppedBefore) => {}
             Ok(reply) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %shard,
                     ?reply,
                     "failed to delete expired records: unexpected reply"
@@ -121,7 +118,6 @@ async fn drop_before(groups: &Groups, day: u32) {
             }
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %shard,
                     %error,
                     "failed to delete expired records; retrying in an hour"
@@ -141,7 +137,6 @@ async fn expire_keys(groups: &Groups) {
             let outcome = groups.propose_shard(shard, ShardOp::ExpireKeys).await;
             if let Err(error) = &outcome {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %shard,
                     %error,
                     "failed to delete expired idempotency keys; retrying in an hour"

@@ -35,8 +35,6 @@ use whisp_entities::auth::Generations;
 
 use super::disk_shares::DiskShares;
 
-const LOG_TARGET: &str = "node::activations::store";
-
 /// Maximum bytes of uncommitted records. Beyond it containers get no new work, so a slow disk causes backpressure
 /// instead of memory growth.
 const WAITING_BYTES: usize = 64 << 20;
@@ -133,7 +131,7 @@ impl Records {
         let is_older = |generations: &Generations| record.start_ms < generations.oldest(&record.namespace).since_ms;
         let is_purged = !accepted && self.generations.as_ref().is_some_and(is_older);
         if is_purged {
-            tracing::info!(target: LOG_TARGET, activation_id = %record.activation_id, "discarding the record of a purged namespace");
+            tracing::info!(activation_id = %record.activation_id, "discarding the record of a purged namespace");
         }
         is_purged
     }
@@ -171,10 +169,7 @@ impl Records {
         let held = Arc::clone(&self.held).try_acquire_many_owned(permits(record)).ok();
         if held.is_none() && self.dropped.inc() == 0 {
             // Only once: logs fill disks, too.
-            tracing::warn!(
-                target: LOG_TARGET,
-                "disk is almost full and record buffer is full; dropping records until disk space is freed"
-            );
+            tracing::warn!("disk is almost full and record buffer is full; dropping records until disk space is freed");
         }
         held.map(RecordPlace::Held)
     }
@@ -277,8 +272,7 @@ impl Records {
                     drop(place);
                     let Ok(held) = Arc::clone(&self.held).try_acquire_many_owned(permits(&finish.record)) else {
                         if self.dropped.inc() == 0 {
-                            tracing::warn!(target: LOG_TARGET,
-                                %shard,
+                            tracing::warn!(%shard,
                                 "record buffer is full while waiting for a leader; dropping records"
                             );
                         }
@@ -337,7 +331,6 @@ impl Records {
                 return Ok(());
             }
             tracing::info!(
-                target: LOG_TARGET,
                 %shard,
                 count = kept.len(),
                 "sending records left in the outbox by the previous process"
@@ -455,7 +448,6 @@ impl Records {
                 }
                 Err(error) => {
                     tracing::debug!(
-                        target: LOG_TARGET,
                         %shard,
                         %error,
                         "failed to send outbox records to the shard leader; retrying"
@@ -538,17 +530,16 @@ fn note(id: &ActivationId, reply: &ShardReply) {
     match reply {
         ShardReply::Finished => {}
         ShardReply::Dropped => {
-            tracing::info!(target: LOG_TARGET, activation_id = %id, "ignoring duplicate activation record")
+            tracing::info!(activation_id = %id, "ignoring duplicate activation record")
         }
         reply => {
-            tracing::warn!(target: LOG_TARGET, activation_id = %id, ?reply, "shard rejected the activation record")
+            tracing::warn!(activation_id = %id, ?reply, "shard rejected the activation record")
         }
     }
 }
 
 fn lost(id: &ActivationId, error: &ProposeError) {
     tracing::error!(
-        target: LOG_TARGET,
         activation_id = %id,
         %error,
         "failed to write activation record; this process will not retry"

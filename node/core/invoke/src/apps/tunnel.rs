@@ -48,8 +48,6 @@ use super::{
 };
 use crate::forwarding::REPLY_GRACE;
 
-const LOG_TARGET: &str = "node::invoke::apps::tunnel";
-
 /// How long the peer waits to reach the sender's applied index.
 const CATCH_UP: Duration = Duration::from_millis(500);
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -212,7 +210,7 @@ impl Apps {
             Ok(Opened::Declined) => None,
             Ok(Opened::Failed(failure)) => Some(Err(failure)),
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %node, %error, "failed to open tunnel to app");
+                tracing::debug!(%node, %error, "failed to open tunnel to app");
                 None
             }
         }

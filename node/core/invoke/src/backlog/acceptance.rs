@@ -36,8 +36,6 @@ use crate::{
     start,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
-
 /// Work that starts with its acceptance is stored without its arguments. Larger ones are always stored, so that a warm
 /// container does not decide whether they fit in a Raft entry.
 const MAX_UNSTORED_ARGUMENTS: usize = 1 << 20;
@@ -96,7 +94,7 @@ impl Backlog {
         };
         match self.propose_in_session(&job.work, op).await {
             Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
-                tracing::debug!(target: LOG_TARGET, activation_id = %id, started, "activation accepted");
+                tracing::debug!(activation_id = %id, started, "activation accepted");
                 self.launch(candidate, session);
                 Ok(Invoked::Accepted(id))
             }
@@ -157,12 +155,12 @@ impl Backlog {
             // A duplicate is one that has its record by now.
             Ok(ShardReply::Accepted | ShardReply::Duplicate) => Ok(()),
             Ok(reply) => {
-                tracing::warn!(target: LOG_TARGET, activation_id = %id, ?reply, "failed to persist running activation");
+                tracing::warn!(activation_id = %id, ?reply, "failed to persist running activation");
                 let is_full = matches!(reply, ShardReply::BacklogFull { .. });
                 Err(if is_full { Unconfirmed::WithoutRetries } else { Unconfirmed::WithRetries })
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, activation_id = %id, %error, "failed to persist running activation");
+                tracing::warn!(activation_id = %id, %error, "failed to persist running activation");
                 Err(Unconfirmed::WithRetries)
             }
         }

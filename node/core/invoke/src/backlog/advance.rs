@@ -35,8 +35,6 @@ use crate::{
     start::Visibility,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::advance";
-
 /// The unfinished work that an [`Advance`] ends.
 struct Current<'a> {
     work: &'a AcceptedWork,
@@ -195,12 +193,11 @@ impl Backlog {
                 }
             }
             Ok(ShardReply::Retry(_)) => {
-                tracing::debug!(target: LOG_TARGET, activation_id = %id, "step failed and will be retried")
+                tracing::debug!(activation_id = %id, "step failed and will be retried")
             }
             // This is a retry of the last advance, or the activation was recorded as lost or has another owner.
             Ok(reply) => {
                 tracing::info!(
-                    target: LOG_TARGET,
                     activation_id = %id,
                     ?reply,
                     "flow is finished or continues elsewhere"
@@ -279,7 +276,6 @@ impl Current<'_> {
 /// The step stays started, so it is recorded as lost, and its flow as failed, when this session ends.
 fn abandoned(id: ActivationId, error: &ProposeError) {
     tracing::error!(
-        target: LOG_TARGET,
         activation_id = %id,
         %error,
         "failed to commit the end of a step; this process will not retry"

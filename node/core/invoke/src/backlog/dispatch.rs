@@ -38,8 +38,6 @@ use crate::{
     telemetry::in_transaction,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
-
 /// One activation on its way to its start.
 pub(super) struct Dispatcher {
     backlog: Arc<Backlog>,
@@ -325,7 +323,6 @@ impl Dispatcher {
         let Some(session) = backlog.gate(waiting.shard).await_leader(&mut self.held, backlog.grant(waiting)).await
         else {
             tracing::info!(
-                target: LOG_TARGET,
                 activation_id = %waiting.id,
                 "activation not started: reassigned or already finished"
             );

@@ -22,8 +22,6 @@ use crate::{
     telemetry::in_transaction,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::execution";
-
 /// Work that has its last decision, its grant and its container.
 pub(super) struct Started {
     pub job: Job,
@@ -80,7 +78,6 @@ impl Backlog {
             // Cancelling the run destroys its container.
             if session.end.run_until_cancelled(run).await.is_none() {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     activation_id = %id,
                     "activation aborted: the cluster recorded it as lost with this node"
                 );

@@ -30,7 +30,6 @@ use whisp_cluster::{raft::ProposeError, sessions::lifecycle::Waiting};
 use super::{Backlog, acceptance::Candidate, payload::record_if_lost};
 use crate::job::failure;
 
-const LOG_TARGET: &str = "node::invoke::accepted::acceptance";
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// An acceptance whose caller has been answered with an error. Its candidates hold no containers.
@@ -63,7 +62,6 @@ impl Backlog {
                     let Waiting { id, shard, .. } = candidate.owned.waiting;
                     if backlog.may_have_committed(shard, |session| ShardOp::Withdraw { session, id }).await {
                         tracing::info!(
-                            target: LOG_TARGET,
                             activation_id = %id,
                             "unconfirmed activation may have committed; scheduling it"
                         );
@@ -74,7 +72,6 @@ impl Backlog {
                     let (shard, id) = (backlog.context.groups.shard_of(&trigger.namespace), trigger.activation_id);
                     if backlog.may_have_committed(shard, |session| end_unrecorded(session, trigger)).await {
                         tracing::info!(
-                            target: LOG_TARGET,
                             activation_id = %id,
                             "unconfirmed fire may have committed; scheduling its rules"
                         );

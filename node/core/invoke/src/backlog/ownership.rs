@@ -15,8 +15,6 @@ use whisp_containers::queue::Lane;
 use super::{Backlog, OwnedActivation, Session};
 use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE, job::Job};
 
-const LOG_TARGET: &str = "node::invoke::accepted::ownership";
-
 impl Backlog {
     /// Schedules work from `inbox`: what ended sessions left behind, retries that are due, unblocked ordered work and
     /// the items of maps. Returns when scheduling stops.
@@ -95,8 +93,7 @@ impl Backlog {
         let release = |Waiting { id, shard, attempt }| async move {
             let Some(session) = groups.session() else { return };
             if let Err(error) = groups.insist_shard(shard, ShardOp::Release { id, session, attempt }).await {
-                tracing::warn!(target: LOG_TARGET,
-                    activation_id = %id,
+                tracing::warn!(activation_id = %id,
                     %error,
                     "failed to release activation; it stays queued until this node's session ends"
                 );

@@ -42,8 +42,6 @@ use crate::{
     start::Rejection,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::dispatch";
-
 /// Work as it was read back from its shard.
 pub(super) struct Loaded {
     pub job: Job,
@@ -210,7 +208,6 @@ impl Backlog {
         }
         let Some(input) = input else {
             tracing::error!(
-                target: LOG_TARGET,
                 activation_id = %waiting.id,
                 "failed to decrypt the input of an accepted activation"
             );
@@ -291,7 +288,7 @@ impl Backlog {
                 Err(error) => break error.to_string(),
             }
         };
-        tracing::error!(target: LOG_TARGET, activation_id = %id, error, "failed to read accepted activation");
+        tracing::error!(activation_id = %id, error, "failed to read accepted activation");
         None
     }
 }

@@ -24,8 +24,6 @@ use crate::{
     lineage::Lineage,
 };
 
-const LOG_TARGET: &str = "node::invoke::remote";
-
 /// How long accepted work waits on a peer. Its owner then decides again, which bounds the harm of a wrong choice.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Work that its owner cannot run loses its place with each timeout, so it waits as long as it has waited before, up to this
@@ -174,12 +172,11 @@ impl BlockingCall<'_> {
                 Ok(outcome)
             }
             Err(error) if error.nothing_done() => {
-                tracing::debug!(target: LOG_TARGET, activation_id = %id, %node, %error, "failed to forward activation");
+                tracing::debug!(activation_id = %id, %node, %error, "failed to forward activation");
                 Err(SendError::Unreachable)
             }
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     activation_id = %id,
                     %node,
                     %error,

@@ -22,8 +22,6 @@ use whisp_entities::resolved::ResolvedAction;
 
 use crate::context::{Caps, Context, Loan, LoanList};
 
-const LOG_TARGET: &str = "node::invoke::loans";
-
 /// The interval between two lists, which is also the timeout of each.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A borrower keeps a loan at least this long, which is time for the work to reach it and to wait out another action's turn.
@@ -121,7 +119,7 @@ async fn lend(context: &Context, action: &ResolvedAction, borrower: NodeId) {
     let name = action.action.fqn();
     let lent = context.loans.lent().iter().filter(|loan| loan.action == name).count();
     if lent < lendable(context, action) && context.pools.withdraw_instance(&name, Duration::ZERO) {
-        tracing::debug!(target: LOG_TARGET, action = %name, %borrower, "lending an instance for lack of memory");
+        tracing::debug!(action = %name, %borrower, "lending an instance for lack of memory");
         let loan = Loan { id: rand::random(), action: name, borrower, is_recalled: false };
         context.loans.lend(context.groups.node(), loan, Instant::now());
         drop(sending);

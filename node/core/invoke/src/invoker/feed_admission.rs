@@ -35,8 +35,6 @@ use crate::{
     throttle::{FeedTurn, ShareUsed, Throttled},
 };
 
-const LOG_TARGET: &str = "node::feeds";
-
 /// Bytes of a log entry for the rules and parameters of its fires. The rest holds a batch with its position.
 const RULES_BYTES: usize = 640 << 10;
 const CONCURRENCY_RETRY: Duration = Duration::from_millis(100);
@@ -61,7 +59,7 @@ impl Host for FeedHost {
     fn secret(&self, namespace: &EntityName, name: &str) -> Result<Option<(Revision, String)>, Unavailable> {
         let name = SecretName::new(name).map_err(Unavailable)?;
         self.0.0.context.entities.secret_value(namespace, &name).map_err(|error| {
-            tracing::error!(target: LOG_TARGET, %namespace, %error, "failed to read a feed's secret");
+            tracing::error!(%namespace, %error, "failed to read a feed's secret");
             Unavailable(error.text().to_owned())
         })
     }

@@ -30,8 +30,6 @@ use crate::{
     start,
 };
 
-const LOG_TARGET: &str = "node::invoke::accepted::fire";
-
 /// A validated fire of a trigger that has an active rule.
 #[derive(Clone)]
 pub struct Firing {
@@ -123,7 +121,7 @@ impl Invoker {
         let op = |session| with_key(ShardOp::Fire(Arc::new(draft.to_fire(session, store))), id, key.as_ref());
         match self.0.backlog.propose_in_session(&draft.fire, op).await {
             Ok(Proposed { reply: ShardReply::Accepted | ShardReply::Duplicate, session }) => {
-                tracing::debug!(target: LOG_TARGET, activation_id = %id, rules = candidates.len(), "fire accepted");
+                tracing::debug!(activation_id = %id, rules = candidates.len(), "fire accepted");
                 candidates.into_iter().for_each(|candidate| self.0.backlog.launch(candidate, session.clone()));
                 Ok(id)
             }

@@ -20,8 +20,6 @@ use crate::{
     web::{self, HttpOutcome, Responder, Rules, StepExceptions},
 };
 
-const LOG_TARGET: &str = "node::invoke::flow::blocking";
-
 impl Invoker {
     /// Runs the flow `action`. Not cancel safe: dropping it between two steps leaves the flow without a record.
     pub(super) async fn run_flow(
@@ -111,7 +109,7 @@ impl Invoker {
                 // Nothing has run, so the caller can safely retry.
                 Err(error) if position.steps == 1 => return Err(error),
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, activation_id = %id, %error, "failed to invoke component");
+                    tracing::warn!(activation_id = %id, %error, "failed to invoke component");
                     flow::abort_unstarted(Arc::unwrap_or_clone(position))
                 }
             };

@@ -16,8 +16,6 @@ use whisp_transport::liveness::Members;
 
 use super::Invoker;
 
-const LOG_TARGET: &str = "node::invoke::kinds";
-
 /// How often the backend is asked for its kinds, which change when an interpreter is removed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,7 +39,7 @@ impl Invoker {
     pub async fn log_kind_warnings(self) {
         self.0.scheduler.forwarder.discover_kinds().await;
         for warning in self.kind_warnings().await {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
+            tracing::warn!("{warning}");
         }
     }
 
@@ -96,11 +94,7 @@ async fn follow_kinds(members: Members, groups: Groups, backend: Arc<dyn Backend
         let (groups, backend) = (groups.clone(), Arc::clone(&backend));
         let kinds = background::blocking(move || offered_labels(&groups, &*backend)).await;
         for kind in before.iter().filter(|kind| !kinds.contains(kind) && labels::requirement(kind).is_none()) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                kind,
-                "the interpreter of a kind was removed; `whisp status` shows the remedy"
-            );
+            tracing::warn!(kind, "the interpreter of a kind was removed; `whisp status` shows the remedy");
         }
         members.publish_kinds(&kinds);
         before = kinds;

@@ -17,7 +17,6 @@ pub use whisp_public_api::bodies::builds::LoadOutcome;
 use super::Invoker;
 use crate::run::{self, InitFailure};
 
-const LOG_TARGET: &str = "node::invoke::load_check";
 /// For a container that has been admitted. It may have to pull an image.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// A prewarmed container may have died, or may lack scratch space.
@@ -89,7 +88,7 @@ impl LoadCheck<'_> {
                     return LoadOutcome::Failed(LoadFailure { reason: error_of(response), output });
                 }
                 Err(InitFailure::NotStarted(reason)) => {
-                    tracing::info!(target: LOG_TARGET, action = %work.action, %reason, "container did not accept the check");
+                    tracing::info!(action = %work.action, %reason, "container did not accept the check");
                 }
             }
         }
@@ -128,7 +127,7 @@ impl LoadCheck<'_> {
                 LoadOutcome::Failed(LoadFailure { reason, output: Vec::new() })
             }
             AcquireError::Create(CreateError::Platform(error)) => {
-                tracing::error!(target: LOG_TARGET, action = %self.action.full_name, %error, "failed to start container");
+                tracing::error!(action = %self.action.full_name, %error, "failed to start container");
                 LoadOutcome::skipped(NO_CONTAINER)
             }
         }

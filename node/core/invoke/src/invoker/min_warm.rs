@@ -31,8 +31,6 @@ use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 use super::{Inner, Invoker};
 use crate::{api_key, run};
 
-const LOG_TARGET: &str = "node::invoke::min_warm";
-
 /// Interval between reconciliations while any action has a minimum.
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -145,12 +143,7 @@ impl Reconciler {
         let granted = min_warm::grant(&demands, context.pools.memory_limit());
         let (assigned, total): (usize, usize) = (demands.iter().map(|demand| demand.count).sum(), granted.iter().sum());
         if total < assigned {
-            tracing::warn!(
-                target: LOG_TARGET,
-                assigned,
-                granted = total,
-                "`min-warm` asks for more than half of `containers.memory`"
-            );
+            tracing::warn!(assigned, granted = total, "`min-warm` asks for more than half of `containers.memory`");
         }
         self.set_gauge("assigned", assigned);
         self.set_gauge("granted", total);

@@ -37,8 +37,6 @@ use self::queue::{Queue, TimeBudget};
 use super::Invoker;
 use crate::{built, context::Context};
 
-const LOG_TARGET: &str = "node::invoke::prefetch";
-
 /// A smaller archive adds little to a cold start.
 const MIN_ARCHIVE: ByteSize = ByteSize::mib(1);
 /// The most that prefetching delays the response to a `PUT`.
@@ -187,19 +185,19 @@ impl Prefetcher {
         match outcome {
             Ok(PrefetchOutcome::Unneeded) => {}
             Ok(PrefetchOutcome::Done) => {
-                tracing::info!(target: LOG_TARGET, %action, elapsed_ms = elapsed.as_millis() as u64, "prefetched code");
+                tracing::info!(%action, elapsed_ms = elapsed.as_millis() as u64, "prefetched code");
                 self.done.inc();
             }
             Ok(PrefetchOutcome::NoSpace) => self.skip(action, "the disk or the code cache is short of space"),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %action, error, "failed to prefetch code");
+                tracing::warn!(%action, error, "failed to prefetch code");
                 self.failed.inc();
             }
         }
     }
 
     fn skip(&self, action: &FullyQualifiedName, reason: &str) {
-        tracing::info!(target: LOG_TARGET, %action, reason, "skipped prefetching code");
+        tracing::info!(%action, reason, "skipped prefetching code");
         self.skipped.inc();
     }
 }

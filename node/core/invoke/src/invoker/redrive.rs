@@ -24,8 +24,6 @@ use whisp_entities::{
 use super::{Invoker, tasks::MAX_UNFINISHED};
 use crate::{InvocationError, flow};
 
-const LOG_TARGET: &str = "node::invoke::accepted::redrive";
-
 /// Why a dead letter was not redriven. It is still there, except after a timeout, which leaves the outcome open.
 #[derive(Debug, thiserror::Error)]
 pub enum RedriveError {
@@ -95,7 +93,6 @@ impl Invoker {
             ShardReply::Accepted | ShardReply::Duplicate => {
                 let subject = &caller.subject;
                 tracing::info!(
-                    target: LOG_TARGET,
                     %namespace,
                     subject,
                     dead_letter = %id,

@@ -19,8 +19,6 @@ use whisp_entities::{
 use super::Invoker;
 use crate::flow::{self, KnownStep, OutsideNames};
 
-const LOG_TARGET: &str = "node::invoke::accepted::rules";
-
 /// A rule after its checks, before a fire chooses the version of its action.
 pub enum ResolvedRule {
     Single(RuleOutcome),
@@ -142,7 +140,7 @@ impl RuleOutcome {
         if let EntityError::Refused(_, text) = error {
             return Self::Rejected(text);
         }
-        tracing::error!(target: LOG_TARGET, rule = %link.rule, %error, "failed to resolve the action of a rule");
+        tracing::error!(rule = %link.rule, %error, "failed to resolve the action of a rule");
         Self::Failed(error.text().to_owned())
     }
 }

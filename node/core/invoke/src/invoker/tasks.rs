@@ -28,8 +28,6 @@ use crate::{
     tasks::{TaskSpec, TaskSummary, summary},
 };
 
-const LOG_TARGET: &str = "node::invoke::tasks";
-
 /// The most unfinished tasks that a list considers.
 pub(super) const MAX_UNFINISHED: u32 = 1000;
 /// How long [`Invoker::await_task`] waits for a record before it checks that the task still exists.
@@ -218,7 +216,7 @@ impl Invoker {
     pub fn stop_tasks_within(&self, timeout: Duration) {
         let tasks = &self.0.backlog.tasks;
         for task in tasks.running() {
-            tracing::info!(target: LOG_TARGET, id = %task.id, app = task.app, process = task.process, "waiting for a task");
+            tracing::info!(id = %task.id, app = task.app, process = task.process, "waiting for a task");
         }
         tasks.shut_down_by(tokio::time::Instant::now() + (timeout - RECORD_TIME.min(timeout / 4)));
     }

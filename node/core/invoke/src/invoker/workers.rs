@@ -28,8 +28,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "node::invoke::workers";
-
 /// Interval between rounds while any app has workers. A changed count, claim or session begins a round at once.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Workers outlast an election even if `cluster.isolated_serving` is shorter.
@@ -183,7 +181,7 @@ impl Reconciler {
         let error = join_all(writes).await.into_iter().find_map(Result::err);
         // The claims of a stopping node end with its session.
         if let Some(error) = error.filter(|_| !context.is_stopping()) {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to store this node's claims of workers; retrying");
+            tracing::warn!(%error, "failed to store this node's claims of workers; retrying");
         }
     }
 

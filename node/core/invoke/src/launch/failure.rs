@@ -8,8 +8,6 @@ use whisp_containers::{
 };
 use whisp_entities::resolved::ResolvedAction;
 
-const LOG_TARGET: &str = "node::invoke::apps::start";
-
 /// Why a request got no response from its app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
@@ -46,7 +44,7 @@ impl Failure {
         match error {
             CreateError::Developer(cause) => Self::new(FailureKind::DidNotStart, cause),
             CreateError::Platform(reason) => {
-                tracing::error!(target: LOG_TARGET, app = action.full_name, %reason, "failed to start app container");
+                tracing::error!(app = action.full_name, %reason, "failed to start app container");
                 Self::unavailable(if needs_cache(&reason) { NEEDS_CACHE } else { messages::RESOURCE_PROVISION_ERROR })
             }
         }

@@ -35,8 +35,6 @@ use super::{
     segments::{Entry, Found, Segments},
 };
 
-const LOG_TARGET: &str = "node::invoke::logs";
-
 /// The pause after a write, in which lines accumulate.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// How often an idle store looks for expired lines.
@@ -257,8 +255,8 @@ impl Store {
 
     fn note(&self, problem: Option<String>) {
         match (std::mem::replace(&mut *self.problem.lock(), problem.clone()), problem) {
-            (None, Some(cause)) => tracing::warn!(target: LOG_TARGET, cause, "failed to store the output of apps"),
-            (Some(_), None) => tracing::info!(target: LOG_TARGET, "storing the output of apps again"),
+            (None, Some(cause)) => tracing::warn!(cause, "failed to store the output of apps"),
+            (Some(_), None) => tracing::info!("storing the output of apps again"),
             _ => {}
         }
     }

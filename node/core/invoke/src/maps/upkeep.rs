@@ -21,7 +21,6 @@ use whisp_entities::{EntityError, holds::VersionHolds};
 use super::{commit, limits::MapLimitSource};
 use crate::{backlog::ACTION_GONE, context::Context};
 
-const LOG_TARGET: &str = "node::invoke::maps";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// While a map runs, so that it follows a change of its limits.
 const RUNNING_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,7 +55,7 @@ impl Upkeep {
             let mut usages = Vec::new();
             for shard in self.groups.shards().filter(|shard| self.groups.leads(*shard)) {
                 if let Err(error) = self.visit(shard, &mut usages).await {
-                    tracing::warn!(target: LOG_TARGET, %shard, %error, "failed to look after maps; will try again");
+                    tracing::warn!(%shard, %error, "failed to look after maps; will try again");
                 }
             }
             self.running.set(usages.iter().map(|usage| i64::from(usage.running)).sum());
@@ -78,7 +77,7 @@ impl Upkeep {
                 updated.insert(map.namespace.clone());
             }
             if let Some(Err(error)) = MAPS.isolate(&map.id, self.stop_if_orphaned(&map)).await {
-                tracing::warn!(target: LOG_TARGET, map = %map.id, %error, "failed to check the action of a map; will try again");
+                tracing::warn!(map = %map.id, %error, "failed to check the action of a map; will try again");
             }
         }
         Ok(())
@@ -98,7 +97,7 @@ impl Upkeep {
     async fn delete_expired(&self, shard: ShardId) -> Result<(), EntityError> {
         let expired = self.read(shard, |reader| reader.expired_maps(clock::unix_ms(), EXPIRY_BATCH)).await?;
         if !expired.is_empty() && !is_clock_confirmed(&self.groups).await {
-            tracing::warn!(target: LOG_TARGET, %shard, "not deleting expired maps: peers do not confirm the time");
+            tracing::warn!(%shard, "not deleting expired maps: peers do not confirm the time");
             return Ok(());
         }
         let mut deletions = Vec::new();

@@ -11,8 +11,6 @@ use crate::{
     logs::{ProcessLabel, log_key},
 };
 
-const LOG_TARGET: &str = "node::invoke::run::care";
-
 /// What logs name as the process of the output between calls.
 const IDLE_PROCESS: &str = "idle";
 
@@ -57,7 +55,7 @@ pub(super) fn check_limits(lease: &Lease, record: &Activation) -> Option<String>
     let result = record.response.result.as_ref().map_or("", |result| result.as_str());
     let error = (record.response.status != ActivationStatus::Success).then_some(result);
     let used = lease.vitals.as_ref()?.exhausted(error, Instant::now())?;
-    tracing::info!(target: LOG_TARGET, container = lease.container.name(), %used, "replacing a container near its limit");
+    tracing::info!(container = lease.container.name(), %used, "replacing a container near its limit");
     if used.is_of_sandbox() {
         lease.replace_template();
     }

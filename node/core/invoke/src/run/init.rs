@@ -36,8 +36,6 @@ use crate::{
     web,
 };
 
-const LOG_TARGET: &str = "node::invoke::run::init";
-
 /// The work for which a container is initialized.
 #[derive(Clone, Copy)]
 pub(super) struct Start<'a> {
@@ -73,7 +71,7 @@ impl Start<'_> {
             self.send(lease, &body, None, &mut times, findings).await?;
         }
         let (activation_id, init_ms) = (self.work.activation_id, times.init_ms);
-        tracing::debug!(target: LOG_TARGET, %activation_id, init_ms, "container initialized");
+        tracing::debug!(%activation_id, init_ms, "container initialized");
         lease.set_initialized();
         Ok(times)
     }
@@ -248,14 +246,13 @@ async fn code(
     env: &mut Vec<(String, String)>,
 ) -> Result<Code, Response> {
     let unreadable = |reason: String| {
-        tracing::error!(target: LOG_TARGET, activation_id = %work.activation_id, %reason, "failed to read action code");
+        tracing::error!(activation_id = %work.activation_id, %reason, "failed to read action code");
         failure(ActivationStatus::WhiskError, messages::ACTION_FETCH_ERROR)
     };
     let unprepared = |error| match error {
         CreateError::Developer(text) => failure(ActivationStatus::DeveloperError, &text),
         CreateError::Platform(reason) => {
             tracing::error!(
-                target: LOG_TARGET,
                 activation_id = %work.activation_id,
                 %reason,
                 "failed to prepare action code"

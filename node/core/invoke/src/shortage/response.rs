@@ -8,8 +8,6 @@ use whisp_entities::resolved::ResolvedAction;
 use super::Shortages;
 use crate::job::{failure, pool_spec};
 
-const LOG_TARGET: &str = "node::invoke";
-
 /// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
 pub(crate) fn no_container(
     shortages: &Shortages,
@@ -32,7 +30,6 @@ pub(crate) fn no_container(
         }
         AcquireError::Create(CreateError::Platform(_)) => {
             tracing::error!(
-                target: LOG_TARGET,
                 activation_id = %work.activation_id,
                 %error,
                 "failed to start container"

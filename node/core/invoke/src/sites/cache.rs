@@ -23,8 +23,6 @@ use whisp_base::{
 
 use super::{FilesError, Storage, content::Pack, site::Site, unpack::unpack};
 
-const LOG_TARGET: &str = "node::api::apps::files::cache";
-
 /// Each load holds a whole archive in memory.
 const CONCURRENT_LOADS: usize = 2;
 /// The next load removes sites that have been unused for this long.
@@ -129,7 +127,7 @@ impl<T: Cached> Cache<T> {
             let outcome = cache.load(key.dir.clone(), archive).await;
             if let Err(error) = &outcome {
                 let archive = hex::encode(key.archive);
-                tracing::warn!(target: LOG_TARGET, archive, dir = key.dir, %error, "failed to load static files");
+                tracing::warn!(archive, dir = key.dir, %error, "failed to load static files");
             }
             let evicted = cache.state.lock().finish(key, &outcome, &cache.storage);
             let _ = sender.send(outcome);

@@ -16,8 +16,6 @@ use whisp_base::task;
 
 use super::{FilesError, Storage};
 
-const LOG_TARGET: &str = "node::api::apps::files::content";
-
 /// The largest content in memory, and so the most that a slow client can keep of an evicted site.
 pub const SMALL: u64 = 256 << 10;
 /// actix-http copies each chunk into the connection's buffer, and sends it with one system call.
@@ -151,9 +149,7 @@ impl ContentReader {
                 let read = reading.get_or_insert_with(|| read_chunk(file.clone(), place.clone()).boxed());
                 let chunk = ready!(read.poll_unpin(cx));
                 *reading = None;
-                let chunk = chunk.inspect_err(
-                    |error| tracing::warn!(target: LOG_TARGET, %error, "aborting download of a static file"),
-                )?;
+                let chunk = chunk.inspect_err(|error| tracing::warn!(%error, "aborting download of a static file"))?;
                 place.start += chunk.len() as u64;
                 Poll::Ready(Some(Ok(chunk.into())))
             }

@@ -21,8 +21,6 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 use whisp_base::metrics::list;
 
-const LOG_TARGET: &str = "node::telemetry::export";
-
 /// Further spans are dropped. A span takes about 1 KB.
 const MAX_QUEUED: usize = 8192;
 const MAX_BATCH: usize = 512;
@@ -102,7 +100,7 @@ impl Exporter {
     pub async fn flush_and_stop(&self) {
         self.queue.close();
         if tokio::time::timeout(FLUSH_TIMEOUT, self.finished.cancelled()).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "the OTLP collector did not accept the last spans in time");
+            tracing::warn!("the OTLP collector did not accept the last spans in time");
         }
     }
 }
@@ -153,9 +151,9 @@ fn export(queue: &Queue, client: &impl SpanExporter, endpoint: &Url) {
         queue.counts.add(if error.is_some() { "failed" } else { "exported" }, spans);
         match &error {
             Some(error) if !was_failing => {
-                tracing::warn!(target: LOG_TARGET, collector, error, "failed to export spans; they are lost")
+                tracing::warn!(collector, error, "failed to export spans; they are lost")
             }
-            None if was_failing => tracing::info!(target: LOG_TARGET, collector, "exporting spans again"),
+            None if was_failing => tracing::info!(collector, "exporting spans again"),
             _ => {}
         }
         was_failing = error.is_some();

@@ -13,8 +13,6 @@ use std::{
 
 use super::log_queue::{Drops, LogQueue};
 
-const LOG_TARGET: &str = "node::telemetry";
-
 /// About 20,000 lines.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
 /// The longest time for which a stalled reader delays an exit or a panic.
@@ -70,7 +68,7 @@ fn start_writer() -> bool {
 /// Formats the report like any other event, so that it has the configured format.
 fn format_report(lines: u64) -> Vec<u8> {
     REPORT.set(Some(Vec::new()));
-    tracing::warn!(target: LOG_TARGET, lines, "dropped log lines that standard error did not accept");
+    tracing::warn!(lines, "dropped log lines that standard error did not accept");
     REPORT.take().unwrap_or_default()
 }
 

@@ -15,8 +15,6 @@ use tokio::{
 
 use super::{current_minute, tally::Tally};
 
-const LOG_TARGET: &str = "node::throttle::counters";
-
 /// A request that has waited this long for a sample is decided with the previous one.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -119,10 +117,7 @@ impl Entry {
         }
         let mut sampled = self.sampled.subscribe();
         if timeout(SAMPLE_TIMEOUT, sampled.wait_for(is_recent)).await.is_err() {
-            tracing::debug!(
-                target: LOG_TARGET,
-                "no sample of the cluster's usage in time; throttling by the previous one"
-            );
+            tracing::debug!("no sample of the cluster's usage in time; throttling by the previous one");
         }
     }
 

@@ -29,8 +29,6 @@ use super::{
     feed_shares::{Demand, FeedShares, ShardUse},
 };
 
-const LOG_TARGET: &str = "node::throttle::feed_turns";
-
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The leader looks up which activations have ended at most this often, and at most a tenth of the time.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
@@ -172,7 +170,7 @@ impl FeedTurns {
         }
         let (shares, reader) = (self.shares_of(&call.namespace), self.groups.store().shard(shard));
         blocking(move || shares.lock().answer(&reader, call)).await.unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "failed to read the backlog; the feed proceeds without a share");
+            tracing::error!(%error, "failed to read the backlog; the feed proceeds without a share");
             TurnAnswer::Unknown
         })
     }

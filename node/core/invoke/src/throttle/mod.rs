@@ -39,8 +39,6 @@ use self::{
     tally::Tally,
 };
 
-const LOG_TARGET: &str = "node::throttle";
-
 /// A request waits for a new sample rather than use one that is older. This bounds the overshoot.
 const MAX_SAMPLE_AGE: Duration = Duration::from_millis(250);
 /// A request that finds an older sample orders the next one, so that steady traffic does not wait.
@@ -175,7 +173,6 @@ impl Throttle {
     async fn rates(&self, caller: &Identity) -> Rates {
         self.entities.rates(&caller.namespace).await.unwrap_or_else(|error| {
             tracing::error!(
-                target: LOG_TARGET,
                 namespace = %caller.namespace,
                 %error,
                 "failed to read rate limits; not throttling"

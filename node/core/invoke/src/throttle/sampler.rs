@@ -21,8 +21,6 @@ use super::{
     current_minute,
 };
 
-const LOG_TARGET: &str = "node::throttle::sampler";
-
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Rounds are spaced by this much per peer, so a node makes at most 1,000 calls a second in a cluster of any size.
 const CALL_SPACING: Duration = Duration::from_millis(1);
@@ -82,7 +80,6 @@ impl Sampler {
                 Ok(parts) => totals.iter_mut().zip(parts).for_each(|(total, part)| add(total, part)),
                 Err(error) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         %node,
                         %error,
                         "throttling ignores a node's requests until it answers again"
@@ -147,7 +144,6 @@ async fn backlogs(groups: &Groups, counters: &[Counter]) -> Vec<u32> {
                 if is_rate { shard.items_per_minute(&namespace, clock::unix_ms()) } else { shard.backlog(&namespace) };
             read.unwrap_or_else(|error| {
                 tracing::error!(
-                    target: LOG_TARGET,
                     %namespace,
                     %error,
                     "failed to read the backlog; throttling without it"

@@ -9,7 +9,6 @@ use protocol::{
 };
 use whisp_cluster::raft::Groups;
 
-const LOG_TARGET: &str = "node::usage::meter";
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A process has one for each shard, which rejects batches that arrive out of order.
@@ -40,7 +39,7 @@ impl BatchSender {
                     // The next session repeats the batch, without the namespaces that were purged while the node was away.
                     Ok(ShardReply::SessionFenced) => was_away = true,
                     outcome => {
-                        return tracing::error!(target: LOG_TARGET, shard = %self.shard, ?outcome, "failed to commit usage");
+                        return tracing::error!(shard = %self.shard, ?outcome, "failed to commit usage");
                     }
                 }
             }

@@ -17,7 +17,6 @@ use whisp_cluster::raft::{Groups, ProposeError};
 
 use super::pending::PendingSum;
 
-const LOG_TARGET: &str = "node::usage::meter";
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Beyond this many held calls, a call is counted at once. It counts twice if it ended before the shard's time.
 const MAX_HELD_CALLS: usize = 20_000;
@@ -77,7 +76,7 @@ impl CountStart {
                 Ok(since_ms) => break since_ms,
                 Err(error) if error.may_pass() => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, shard = %self.shard, %error, "failed to read when the counts began");
+                    tracing::error!(shard = %self.shard, %error, "failed to read when the counts began");
                     break 0;
                 }
             }

@@ -27,8 +27,6 @@ use super::{
     pending::{PendingSum, was_ended_by_purge},
 };
 
-const LOG_TARGET: &str = "node::usage::meter";
-
 /// How long usage is summed before it is committed, and so how much of it a crash can lose.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How often the time of a long-running process is added.
@@ -135,7 +133,7 @@ impl Meter {
         let usage = join_all(self.shards.iter().map(|meter| meter.flush()));
         let calls = join_all(self.groups.shards().map(|shard| self.calls.flush(shard)));
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, join(usage, calls)).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "timed out committing usage and the counts of calls");
+            tracing::warn!("timed out committing usage and the counts of calls");
         }
     }
 }

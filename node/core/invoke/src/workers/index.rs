@@ -12,8 +12,6 @@ use whisp_cluster::{
 };
 use whisp_entities::scales::Scale;
 
-const LOG_TARGET: &str = "node::invoke::workers::index";
-
 type Scales = Vec<(FullyQualifiedName, Versioned<Scale>)>;
 
 pub(crate) struct ScaleIndex {
@@ -54,7 +52,7 @@ impl ScaleIndex {
         let groups = self.groups.clone();
         match background::blocking(move || read(&groups)).await {
             Ok((scales, open)) => (self.scales, self.open, self.is_outdated) = (scales, open, false),
-            Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to read the apps' workers; retrying"),
+            Err(error) => tracing::error!(%error, "failed to read the apps' workers; retrying"),
         }
     }
 }

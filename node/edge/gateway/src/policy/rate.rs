@@ -37,8 +37,6 @@ use self::{
 };
 use super::{ApiId, KeyId};
 
-const LOG_TARGET: &str = "node::gateway::rate";
-
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that failed a call is not chosen as a home for this long, so that it delays few requests.
 const AVOID_FOR: Duration = Duration::from_secs(5);
@@ -167,7 +165,7 @@ impl Limiter {
                 Ok(grant) => return (asked, grant),
                 Err(error) => {
                     if self.avoided.lock().insert(home, Instant::now() + AVOID_FOR).is_none() {
-                        tracing::warn!(target: LOG_TARGET, node = %home, %error, "moving a node's rate limit counters");
+                        tracing::warn!(node = %home, %error, "moving a node's rate limit counters");
                     }
                 }
             }

@@ -32,7 +32,6 @@ use crate::{
     host_name,
 };
 
-const LOG_TARGET: &str = "node::tls::acme";
 /// Leaves a third of the lease for storing the outcome.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(LEASE as u64 * 2 / 3);
 /// Attempts to store the outcome of an order. CAs issue a certificate only a few times a week.
@@ -69,7 +68,7 @@ async fn place_orders(mut cluster: Cluster, acme: &AcmeConfig) {
             // Finalizing wakes this task.
             Err(TlsError::NotFinalized(_)) => MAX_SLEEP,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to schedule ACME orders");
+                tracing::warn!(%error, "failed to schedule ACME orders");
                 RETRY_DELAY
             }
         };
@@ -105,7 +104,7 @@ async fn order_under_lease(
         // Another node took the lease or a token; its write wakes this task.
         return Ok(RETRY_DELAY);
     };
-    tracing::info!(target: LOG_TARGET, %domain, directory = %acme.directory, "ordering a certificate");
+    tracing::info!(%domain, directory = %acme.directory, "ordering a certificate");
     let (last_fault, mut may_be_issued) = (LastFault::default(), false);
     let replaces = state.issued.as_ref().and_then(|issued| renewal_info::identifier(&issued.chain));
     let ordering = Box::pin(order::order(cluster, acme, domain, replaces, &last_fault, &mut may_be_issued));
@@ -114,13 +113,13 @@ async fn order_under_lease(
     match ordered.unwrap_or_else(|_| Err(TlsError::Order(format!("the CA did not finish within {ORDER_TIMEOUT:?}")))) {
         Ok(issued) => {
             store_certificate(groups, &key, &issued).await?;
-            tracing::info!(target: LOG_TARGET, %domain, renewal = %format_time(issued.next_order), "certificate issued");
+            tracing::info!(%domain, renewal = %format_time(issued.next_order), "certificate issued");
             settle(cluster, acme, &limits, OrderOutcome::Issued { renew_at: issued.next_order }).await?;
         }
         Err(error) => {
             let (error, retry_after) = (error.to_string(), last_fault.lock().retry_after);
             let state = state.failed(&error, retry_after, now());
-            tracing::error!(target: LOG_TARGET, "{}", state.problem(domain, state.next_order).unwrap_or_default());
+            tracing::error!("{}", state.problem(domain, state.next_order).unwrap_or_default());
             // A failure must not overwrite the outcome of a later order.
             groups.write_if(vec![DomainState::unchanged(&key, Some(lease))], vec![state.put(&key)]).await?;
             let outcome = match may_be_issued {

@@ -19,7 +19,6 @@ use super::{
 };
 use crate::{AcmeConfig, TlsError, certificate::now, cluster::Cluster};
 
-const LOG_TARGET: &str = "node::tls::acme";
 const POLLING: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(250)).backoff(1.5).timeout(ORDER_TIMEOUT);
 
@@ -61,7 +60,7 @@ async fn place(
         match submit(account, &NewOrder::new(&identifiers).replaces(previous), retries.clone()).await {
             // CAs refuse in many ways, such as for a certificate of another account.
             Err(error) if !retries.is_paused() => {
-                tracing::debug!(target: LOG_TARGET, %domain, %error, "ordering without naming the previous certificate");
+                tracing::debug!(%domain, %error, "ordering without naming the previous certificate");
             }
             placed => return placed,
         }

@@ -22,7 +22,6 @@ use crate::{
     cluster::Cluster,
 };
 
-const LOG_TARGET: &str = "node::tls::acme";
 /// Also keeps a CA that wants every certificate replaced at once from causing a loop of orders.
 const ROUND_INTERVAL: Duration = Duration::from_secs(3600);
 /// Delay after a change of the schedule could not be stored.
@@ -43,7 +42,7 @@ pub(super) async fn follow(cluster: &Cluster, acme: &AcmeConfig) {
     loop {
         let checked = check_all(cluster, acme, &mut next_checks).await;
         if let Err(error) = &checked {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to follow the CA's renewal information");
+            tracing::warn!(%error, "failed to follow the CA's renewal information");
         }
         let is_unstored = matches!(checked, Err(TlsError::Contended | TlsError::Propose(_) | TlsError::Document(_)));
         tokio::time::sleep(if is_unstored { STORE_RETRY } else { ROUND_INTERVAL }).await;
@@ -73,7 +72,7 @@ async fn check_all(
         let advice = match ask(&transport, endpoint, &id).await {
             Ok(advice) => advice,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %domain, %error, "failed to read the CA's renewal information");
+                tracing::warn!(%domain, %error, "failed to read the CA's renewal information");
                 continue;
             }
         };
@@ -81,7 +80,7 @@ async fn check_all(
             let time = advice.renew_at.max(now());
             write(&cluster.groups, schedule.make_due(domain, time)).await?.ok_or(TlsError::Contended)?;
             let (renewal, explanation) = (format_time(time), advice.explanation_url.as_deref());
-            tracing::info!(target: LOG_TARGET, %domain, %renewal, explanation, "the CA asks for an earlier renewal");
+            tracing::info!(%domain, %renewal, explanation, "the CA asks for an earlier renewal");
         }
         next_checks.insert(id, now() + advice.ask_again_after.as_secs().cast_signed());
     }

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::TlsError;
 
-const LOG_TARGET: &str = "node::tls::acme";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 /// Retries end before the order's timeout, so that the operator sees the CA's error instead.
 const LAST_RETRY: Duration = ORDER_TIMEOUT.saturating_sub(Duration::from_secs(10));
@@ -37,7 +36,7 @@ impl Retries {
     /// Waits until the step may be repeated, or else returns its `error`.
     pub async fn after(&mut self, error: TlsError) -> Result<(), TlsError> {
         let Some(delay) = self.next_delay(&error) else { return Err(error) };
-        tracing::info!(target: LOG_TARGET, error = ?error.to_string(), ?delay, "repeating a step of an ACME order");
+        tracing::info!(error = ?error.to_string(), ?delay, "repeating a step of an ACME order");
         tokio::time::sleep(delay).await;
         Ok(())
     }

@@ -34,7 +34,6 @@ use crate::{
     subscription::{Subscription, deletion},
 };
 
-const LOG_TARGET: &str = "node::feeds";
 /// As many as an app can keep versions.
 const MAX_SAVED: usize = 50;
 const MAX_SAVED_BYTES: usize = 256 << 10;
@@ -215,7 +214,7 @@ impl Stored {
                 complete_creation(&mut txn, &new, intent);
                 added.insert(schedule.name.clone(), new.spec.id);
             } else {
-                tracing::warn!(target: LOG_TARGET, app = %self.app, schedule = schedule.name, "too many schedules to add one");
+                tracing::warn!(app = %self.app, schedule = schedule.name, "too many schedules to add one");
             }
         }
         let index = self.index_update(added);

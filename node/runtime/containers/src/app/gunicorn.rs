@@ -18,8 +18,6 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps};
 use tokio::task::{JoinHandle, spawn_blocking};
 use whisp_base::task;
 
-const LOG_TARGET: &str = "node::containers::app::gunicorn";
-
 const FILE_PREFIX: &[u8] = b"wgunicorn-";
 /// The search covers this many open files, beginning with those of the parent processes.
 const MAX_DESCRIPTORS: usize = 4096;
@@ -46,7 +44,7 @@ impl Heartbeats {
         }
         let advance_all = move || descriptors.iter().try_for_each(|path| advance(path, paused_at.elapsed()));
         if let Ok(Err(error)) = task::blocking(advance_all).await {
-            tracing::debug!(target: LOG_TARGET, %error, "failed to advance gunicorn's heartbeats");
+            tracing::debug!(%error, "failed to advance gunicorn's heartbeats");
         }
     }
 }

@@ -10,8 +10,6 @@ use tokio::time::{self, Instant};
 
 use super::{AppServer, OutputSink, ProcessExit, gunicorn::Heartbeats};
 
-const LOG_TARGET: &str = "node::containers::app::lifecycle";
-
 /// How long the node waits for the last output of a process that it has killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +46,7 @@ impl AppServer {
         let _ = self.kill_at.subscribe().wait_for(Option::is_some).await;
         let began = Instant::now();
         if let Err(error) = self.resume().await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to resume app before stopping it");
+            tracing::warn!(%error, "failed to resume app before stopping it");
         }
         tokio::select! {
             () = self.process.terminate() => self.grace_ended().await,

@@ -97,8 +97,6 @@ use super::{
 };
 use crate::disk_space::DiskLevels;
 
-const LOG_TARGET: &str = "node::containers::backend::docker";
-
 /// Ownership label of containers and networks. Identifies orphans of a previous run on the same data directory.
 const OWNER: &str = "whisp.owner";
 
@@ -247,12 +245,7 @@ impl DockerBackend {
         };
         let engine = Engine::new(config.socket, Handle::current(), config.metrics);
         let version = engine.version().await?;
-        tracing::info!(
-            target: LOG_TARGET,
-            engine = version.engine,
-            api = version.api,
-            "connected to the Docker engine"
-        );
+        tracing::info!(engine = version.engine, api = version.api, "connected to the Docker engine");
         if version.is_podman {
             return Err(engine.unsupported("it is Podman, which cannot isolate containers from each other").into());
         }
@@ -266,7 +259,7 @@ impl DockerBackend {
         let unenforced_limits = match info {
             Ok(info) => limits::unenforced(&info, needs),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to ask the Docker engine which limits it enforces");
+                tracing::warn!(%error, "failed to ask the Docker engine which limits it enforces");
                 Some(limits::UNKNOWN.to_owned())
             }
         };
@@ -342,11 +335,11 @@ impl Shared {
         match &pulled {
             Err(error) if !error.is_refusal() => return Err(CreateError::Platform(error.to_string()).into()),
             Err(error) if image.must_be_pulled() => {
-                tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image");
+                tracing::info!(image = image.name, %error, "failed to pull image");
                 return Err(CreateError::Developer(messages::image_pull_error(&image.name)).into());
             }
             Err(error) => {
-                tracing::info!(target: LOG_TARGET, image = image.name, %error, "failed to pull image; trying a local copy");
+                tracing::info!(image = image.name, %error, "failed to pull image; trying a local copy");
                 self.loads.check_local_copy(&image.name).await?;
             }
             Ok(()) => {}
@@ -376,7 +369,6 @@ impl Shared {
         // details.
         if image.is_user_image {
             tracing::info!(
-                target: LOG_TARGET,
                 container = claim.name(),
                 image = image.name,
                 %error,
@@ -538,7 +530,6 @@ impl Backend for DockerBackend {
             Ok(()) => self.shared.firewall.stop().await,
             // Containers may still be running, so their firewall rules stay.
             Err(error) => tracing::warn!(
-                target: LOG_TARGET,
                 %error,
                 "failed to remove the Docker network; the next start will reuse it"
             ),

@@ -80,8 +80,6 @@ use super::{
 };
 use crate::{built::has_own_runtime, compat::kind_prefixes, disk_space::DiskLevels};
 
-const LOG_TARGET: &str = "node::containers::backend::process";
-
 const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
 
 /// Settings of the process back end beyond those in [`ProcessConfig`].
@@ -254,7 +252,7 @@ impl ProcessBackend {
         });
         let host = SandboxHost::start_with_disks(config.sandbox, options.network, disks).await?;
         if let Some(scratch_space) = host.scratch_space() {
-            tracing::info!(target: LOG_TARGET, "{scratch_space}");
+            tracing::info!("{scratch_space}");
         }
         let inside = |name| host.visible(&files.path(name));
         let launchers = Launchers {

@@ -18,8 +18,6 @@ use crate::{
     backend::{ContainerRequest, ContainerSpec, CreateError},
 };
 
-const LOG_TARGET: &str = "node::containers::creation_health";
-
 /// The pause after each trial.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,12 +78,11 @@ impl CreationHealth {
         self.health.send_if_modified(|health| {
             match (&*health, &new) {
                 (Health::Working | Health::Suspect, Health::Failing(error)) => tracing::error!(
-                    target: LOG_TARGET,
                     error,
                     "this node cannot create containers; it passes work to other nodes until it can"
                 ),
                 (Health::Failing(_), Health::Working) => {
-                    tracing::info!(target: LOG_TARGET, "this node can create containers again");
+                    tracing::info!("this node can create containers again");
                 }
                 _ => {}
             }

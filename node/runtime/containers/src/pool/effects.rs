@@ -20,8 +20,6 @@ use crate::{
     spec::PoolSpec,
 };
 
-const LOG_TARGET: &str = "node::containers::effects";
-
 /// A creation slower than this is assumed to be waiting on something remote, such as a registry.
 const SLOW_CREATION: Duration = Duration::from_secs(5);
 /// A new container counts against the limit on concurrent creations until it is initialized, but no longer than this:
@@ -113,7 +111,6 @@ impl Pools {
             Effect::RetryCell { cell, after, news } => {
                 if let Some(error) = news {
                     warn!(
-                        target: LOG_TARGET,
                         error,
                         "failed to create prewarmed container; retrying without logging repeats of this error"
                     );
@@ -123,10 +120,8 @@ impl Pools {
             Effect::CellDoesNotFit { config } => {
                 let memory_mb = config.memory.as_mib();
                 warn!(
-                    target: LOG_TARGET,
                     kind = config.kind,
-                    memory_mb,
-                    "skipping prewarmed container: not enough of `containers.memory` is free"
+                    memory_mb, "skipping prewarmed container: not enough of `containers.memory` is free"
                 );
             }
             Effect::Wake { spec } | Effect::PoolEmptied { spec } => self.inner.actors.wake(&spec.id),
@@ -153,7 +148,7 @@ impl Pools {
         let running = self.clone().report_if_slow(created, running);
         async move {
             let outcome = running.await.unwrap_or_else(|aborted| {
-                error!(target: LOG_TARGET, error = %aborted, "a container task was aborted");
+                error!(error = %aborted, "a container task was aborted");
                 None
             });
             if let Some(Outcome::Started { result, .. }) = &outcome {
@@ -181,7 +176,7 @@ impl Pools {
     pub(super) fn settle(&self, outcome: Outcome) {
         match outcome {
             Outcome::Started { action, id, result: Ok(mut live) } => {
-                info!(target: LOG_TARGET, container = live.container.name(), "container started");
+                info!(container = live.container.name(), "container started");
                 let (booted, pools) = (CancellationToken::new(), self.clone());
                 live.boot_permit = Some(booted.clone().drop_guard());
                 self.decide(|admission| admission.started(action, id, live));
@@ -192,7 +187,7 @@ impl Pools {
             }
             Outcome::Started { action, id, result: Err(error) } => {
                 // The activation's record holds the text; whether it is the user's fault or ours is known there.
-                debug!(target: LOG_TARGET, %error, "failed to create container");
+                debug!(%error, "failed to create container");
                 self.inner.metrics.start_failures.inc();
                 self.decide(|admission| admission.start_failed(action, id, error));
             }
@@ -201,7 +196,6 @@ impl Pools {
             }
             Outcome::Paused { action, idle, result: Err(error) } => {
                 warn!(
-                    target: LOG_TARGET,
                     container = idle.held.container.container.name(),
                     %error,
                     "failed to pause container; destroying it"
@@ -213,7 +207,6 @@ impl Pools {
             }
             Outcome::Resumed { action, idle, result: Err(error) } => {
                 warn!(
-                    target: LOG_TARGET,
                     container = idle.held.container.container.name(),
                     %error,
                     "failed to resume container; destroying it"
@@ -240,7 +233,7 @@ impl Pools {
             if full_limit.is_some()
                 && let Err(error) = held.container.restore_limit().await
             {
-                warn!(target: LOG_TARGET, container = name, %error, "failed to restore a stopping container's memory limit");
+                warn!(container = name, %error, "failed to restore a stopping container's memory limit");
             }
             let template = held.container.template().cloned();
             let is_discarded = held.container.is_discarded_fork();
@@ -257,7 +250,7 @@ impl Pools {
                 }
                 template.release().await;
             }
-            info!(target: LOG_TARGET, container = name, evicted, "container destroyed");
+            info!(container = name, evicted, "container destroyed");
             drop(memory_guard);
             drop((victim, token, census_entry));
         });
@@ -288,7 +281,7 @@ impl Pools {
             }
             let error = match created {
                 Ok(Ok(live)) => {
-                    info!(target: LOG_TARGET, container = live.container.name(), "prewarmed container started");
+                    info!(container = live.container.name(), "prewarmed container started");
                     return pools.decide(|admission| admission.cell_created(cell, id, bytes, live));
                 }
                 Ok(Err(error)) => error.to_string(),

@@ -27,8 +27,6 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-const LOG_TARGET: &str = "node::runtime::zygote";
-
 /// Maximum number of descriptors in a fork request.
 const MAX_FDS: usize = 32;
 
@@ -146,7 +144,7 @@ impl Zygote {
 impl Drop for Zygote {
     fn drop(&mut self) {
         if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
-            warn!(target: LOG_TARGET, pid = self.child.id(), %error, "failed to stop Python zygote");
+            warn!(pid = self.child.id(), %error, "failed to stop Python zygote");
         }
     }
 }

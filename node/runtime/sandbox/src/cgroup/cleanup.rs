@@ -8,8 +8,6 @@ use std::{
 
 use super::{hierarchy::Hierarchy, members, unified::home_of, write_if_exists};
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::cgroup";
-
 /// How deep below a hierarchy's root leftovers are looked for.
 const SEARCH_DEPTH: usize = 8;
 
@@ -90,7 +88,7 @@ pub(super) fn remove_folder(folder: &Path, timeout: Duration) {
                 std::thread::sleep(Duration::from_millis(1));
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(target: LOG_TARGET, folder = %folder.display(), %error, "failed to remove cgroup");
+                tracing::warn!(folder = %folder.display(), %error, "failed to remove cgroup");
                 return;
             }
             _ => return,

@@ -11,8 +11,6 @@ use tokio::io::{Interest, unix::AsyncFd};
 use super::{Kind, Sandbox};
 use crate::{cgroup::Cgroup, disk::Scratch, gauges::ResourceGauges, prepared::ended_within};
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::handle";
-
 /// The end of one process.
 #[derive(Debug)]
 pub struct PayloadExit {
@@ -34,7 +32,7 @@ impl PayloadExit {
         match unsafe { AsyncFd::register_with_interest(self.pidfd, Interest::READABLE) } {
             // A reactor error would recur forever. Report an exit, so that the owner checks the container.
             Ok(fd) => drop(fd.readable().await),
-            Err(error) => tracing::error!(target: LOG_TARGET, %error, "failed to wait for container exit"),
+            Err(error) => tracing::error!(%error, "failed to wait for container exit"),
         }
     }
 }

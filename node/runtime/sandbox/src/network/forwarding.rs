@@ -24,8 +24,6 @@ use crate::{
     spec::Ipv4Subnet,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::forwarding";
-
 /// Priority of the blackhole rules if no other rule constrains it. High, because `ip rule add` and wg-quick number
 /// their rules downwards from the first existing one.
 const USUAL_PRIORITY: u32 = 32_001;
@@ -115,7 +113,7 @@ impl Forwarding {
         }
         for interface in to_enable {
             enable(&interface)?;
-            tracing::info!(target: LOG_TARGET, interface, "enabled IPv4 forwarding, for containers only");
+            tracing::info!(interface, "enabled IPv4 forwarding, for containers only");
         }
         Ok(())
     }

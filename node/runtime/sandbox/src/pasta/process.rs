@@ -14,8 +14,6 @@ use rustix::pipe::{PipeFlags, pipe_with};
 
 use crate::{apparmor, reaper::Reaper};
 
-const LOG_TARGET: &str = "node::containers::backend::sandbox::pasta";
-
 /// How long pasta may take to make the interface.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -209,7 +207,7 @@ impl Survivors {
                 "failed to kill pasta, so its processes may outlive their containers: {error}; if the node has an \
                  AppArmor profile, run `{command}`"
             );
-            tracing::warn!(target: LOG_TARGET, "{warning}");
+            tracing::warn!("{warning}");
             warning
         });
     }

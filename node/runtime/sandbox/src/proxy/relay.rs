@@ -24,8 +24,6 @@ use super::{
 };
 use crate::loopback::accept;
 
-const LOG_TARGET: &str = "node::proxy";
-
 /// Per relay. Further connections wait in the listener's backlog.
 const MAX_CONNECTIONS: usize = 256;
 const BACKLOG: u32 = 1024;
@@ -123,7 +121,7 @@ impl State {
         let mut next_log = self.next_log.lock();
         if *next_log <= Instant::now() {
             *next_log = Instant::now() + LOG_INTERVAL;
-            tracing::warn!(target: LOG_TARGET, "{failure}");
+            tracing::warn!("{failure}");
         }
         let status = if error.kind() == io::ErrorKind::PermissionDenied { "403 Forbidden" } else { "502 Bad Gateway" };
         let response = refusal(status, &failure);

@@ -27,7 +27,6 @@ use crate::api::{
     transport::proxies::client_address,
 };
 
-const LOG_TARGET: &str = "node::api::gateway::management";
 /// Leaves room for a document that is indented and sent as a string.
 const MAX_CREATE_BODY: ByteSize = ByteSize(4 * MAX_SWAGGER_BYTES as u64);
 const MAX_OTHER_BODY: ByteSize = ByteSize(8 << 10);
@@ -94,7 +93,7 @@ impl Failure {
                 ApiError::new(ErrorCode::Conflict, "Concurrent modification to resource detected.")
             }
             GatewayError::Document(_) | GatewayError::Unreadable(_) => {
-                tracing::error!(target: LOG_TARGET, %error, "failed to read an API");
+                tracing::error!(%error, "failed to read an API");
                 ApiError::default_of(ErrorCode::Internal)
             }
         })

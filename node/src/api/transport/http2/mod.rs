@@ -33,8 +33,6 @@ use self::{
 };
 use super::{connection::Timeouts, framing::MAX_HEAD};
 
-const LOG_TARGET: &str = "node::api::http2";
-
 /// The protocol's name in a TLS handshake.
 pub(crate) const ALPN: &[u8] = b"h2";
 /// Maximum open streams per connection.
@@ -85,7 +83,7 @@ impl<S: Routes> Http2Server<S> {
         };
         let mut handlers = JoinSet::new();
         if let Err(error) = self.accept_streams(&mut connection, &mut handlers, peer, deadline).await {
-            tracing::debug!(target: LOG_TARGET, %error, "HTTP/2 connection failed");
+            tracing::debug!(%error, "HTTP/2 connection failed");
         }
         drop(connection);
         let _ = timeout(self.timeouts.answer, linger(socket)).await;

@@ -17,7 +17,6 @@ use h2::{Reason, RecvStream};
 
 use crate::api::request::body::UNCOUNTED;
 
-const LOG_TARGET: &str = "node::api::http2::upload";
 /// Memory for the uploads of one worker thread.
 const WORKER_BUDGET: usize = 128 << 20;
 /// What a connection may use even if others have exhausted [`WORKER_BUDGET`]. One upload always fits.
@@ -93,7 +92,7 @@ impl Upload {
         let before = self.used;
         self.count_memory();
         if self.used > before && self.memory.is_exhausted() {
-            tracing::debug!(target: LOG_TARGET, "no memory for an HTTP/2 upload; resetting its stream");
+            tracing::debug!("no memory for an HTTP/2 upload; resetting its stream");
             self.fail(Reason::ENHANCE_YOUR_CALM);
         }
     }

@@ -18,7 +18,6 @@ use whisp_cluster::raft::Groups;
 use super::{CHUNK_TIMEOUT, Chunk, ReadChunk, RelayedRequest, ResponseHead, WasRelayed, end_to_end};
 use crate::api::transport::http2::Routes;
 
-const LOG_TARGET: &str = "node::api::relay::serve";
 const MAX_CHUNK: usize = 1 << 20;
 
 /// The response bodies that are being read, by ID.
@@ -27,7 +26,7 @@ type Bodies = Arc<parking_lot::Mutex<HashMap<u64, Arc<Mutex<mpsc::Receiver<Chunk
 /// Runs on an actix system, because handlers are not `Send`. Ends when the groups stop.
 pub(in crate::api) async fn serve<S: Routes>(groups: Groups, routes: impl Future<Output = Result<S, ()>>) {
     let Ok(routes) = routes.await.map(Rc::new) else {
-        return tracing::error!(target: LOG_TARGET, "failed to serve relayed requests");
+        return tracing::error!("failed to serve relayed requests");
     };
     let (sender, mut requests) = mpsc::channel(1);
     groups.peers().serve(&Handle::current(), move |_, request: RelayedRequest| {

@@ -19,8 +19,6 @@ use whisp_base::{
 
 use crate::raft::{Groups, PROPOSE_TIMEOUT, leadership::on_meta_leader};
 
-const LOG_TARGET: &str = "node::cluster::membership";
-
 /// Runs until the groups stop.
 #[boxed]
 pub async fn clean_up(groups: Groups) {
@@ -64,7 +62,7 @@ async fn forget_one(groups: &Groups) -> Result<(), PassError> {
     groups.propose_meta(MetaCommand::ForgetSession { session }).await?;
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
     if groups.store().meta().forgotten_sessions()?.contains(session) {
-        tracing::info!(target: LOG_TARGET, %session, "forgot the last session of a departed node");
+        tracing::info!(%session, "forgot the last session of a departed node");
     }
     Ok(())
 }

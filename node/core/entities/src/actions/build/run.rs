@@ -32,8 +32,6 @@ use crate::{
     uploads::Uploads,
 };
 
-const LOG_TARGET: &str = "node::entities::actions";
-
 /// What a build does with the results of earlier builds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CacheUse {
@@ -191,7 +189,7 @@ impl Entities {
             }
             let bytes = output.code.len() + output.layer_zip.as_ref().map_or(0, |zip| zip.len());
             let elapsed_ms = started.elapsed().as_millis() as u64;
-            tracing::info!(target: LOG_TARGET, action = %name, bytes, elapsed_ms, "built action");
+            tracing::info!(action = %name, bytes, elapsed_ms, "built action");
             output
         };
         Ok(Attempt { prepared, digest, output, reuses_check })

@@ -12,8 +12,6 @@ use protocol::{EntityName, Revision, codec, identity::Identity};
 
 use super::stored::{RoleKey, Team};
 
-const LOG_TARGET: &str = "node::auth::role_keys";
-
 #[derive(Default)]
 pub(in crate::auth) struct Index {
     by_uuid: HashMap<String, Arc<NamedKey>>,
@@ -73,7 +71,7 @@ impl Index {
         let stored: RoleKey = match codec::decode(value) {
             Ok(stored) => stored,
             Err(error) => {
-                return tracing::error!(target: LOG_TARGET, key = path, %error, "failed to decode a stored key");
+                return tracing::error!(key = path, %error, "failed to decode a stored key");
             }
         };
         let uuid = stored.uuid.clone();

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::auth::UserError;
 
-const LOG_TARGET: &str = "node::auth::role_keys";
 const INTERVAL: Duration = Duration::from_secs(60);
 /// A use that follows the stored one by less is not stored.
 const RESOLUTION_MS: u64 = 5 * 60_000;
@@ -31,7 +30,7 @@ impl RoleKeys {
     pub(in crate::auth) async fn save_uses(&self) {
         for key in self.authenticator.directory().named_keys() {
             if let Err(error) = self.save_use(&key).await {
-                tracing::warn!(target: LOG_TARGET, key = key.path, %error, "failed to store the last use of a key; will try again");
+                tracing::warn!(key = key.path, %error, "failed to store the last use of a key; will try again");
                 return;
             }
         }

@@ -29,8 +29,6 @@ use whisp_transport::liveness::Members;
 
 use super::{DiskShares, Excess};
 
-const LOG_TARGET: &str = "node::activations::disk_shares";
-
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const LOW_DISK_INTERVAL: Duration = Duration::from_millis(250);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -149,7 +147,7 @@ impl Monitor {
     async fn measure(&mut self, room: Room) {
         let (groups, began) = (self.groups.clone(), Instant::now());
         let survey = blocking(move || Survey::take(&groups, room)).await.unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "failed to measure the records of namespaces");
+            tracing::error!(%error, "failed to measure the records of namespaces");
             Survey::default()
         });
         let Survey { excesses, payload_bytes } = survey;
@@ -158,7 +156,6 @@ impl Monitor {
         for Excess { namespace, bytes, share_bytes, .. } in excesses.iter().filter(|it| !known.contains(&it.namespace))
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 %namespace,
                 records_mb = bytes >> 20,
                 share_mb = share_bytes >> 20,

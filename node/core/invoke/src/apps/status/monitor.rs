@@ -22,8 +22,6 @@ use super::{
 };
 use crate::apps::Apps;
 
-const LOG_TARGET: &str = "node::invoke::apps::status";
-
 /// The least time between two rounds of checks.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_CHECKS: usize = 16;
@@ -83,14 +81,14 @@ impl Apps {
             Some(Ok(observed)) => observed,
             None => return Some((app, was_down)),
             Some(Err(error)) => {
-                tracing::debug!(target: LOG_TARGET, %app, %error, "failed to check the health of an app");
+                tracing::debug!(%app, %error, "failed to check the health of an app");
                 return Some((app, was_down));
             }
         };
         let reason = observed.why_down(clock::unix_ms());
         match reason {
-            Some(reason) if !was_down => tracing::warn!(target: LOG_TARGET, %app, reason, "app is down"),
-            None if was_down => tracing::info!(target: LOG_TARGET, %app, "app is no longer down"),
+            Some(reason) if !was_down => tracing::warn!(%app, reason, "app is down"),
+            None if was_down => tracing::info!(%app, "app is no longer down"),
             _ => {}
         }
         // After a failed start, an app goes down without an event when its last idle server is removed.

@@ -9,8 +9,6 @@ use whisp_containers::{backend::toolchains::Toolchains, kinds::labels};
 
 use crate::{context::Context, invoker::Invoker};
 
-const LOG_TARGET: &str = "node::invoke::kinds";
-
 /// Between checks of the host's interpreters.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Between scans of the stored actions while the interpreters stay the same.
@@ -37,7 +35,7 @@ pub(super) async fn replace_interpreters(invoker: Invoker, toolchains: Arc<Toolc
     };
     loop {
         if let Err(error) = replacer.check().await {
-            tracing::warn!(target: LOG_TARGET, error, "failed to check the interpreters of stored actions");
+            tracing::warn!(error, "failed to check the interpreters of stored actions");
             sleep(SCAN_INTERVAL).await;
         }
         sleep(CHECK_INTERVAL).await;

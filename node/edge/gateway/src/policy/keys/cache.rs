@@ -9,8 +9,6 @@ use whisp_cluster::raft::Groups;
 
 use super::stored::{Access, KeyId, Record, Sharing, StoredKey, split_document_key};
 
-const LOG_TARGET: &str = "node::gateway::keys";
-
 /// By API id. An API that never had a key or a share has no entry.
 #[derive(Default)]
 pub(super) struct Cache(pub HashMap<String, ApiKeys>);
@@ -49,7 +47,7 @@ impl Cache {
                         let cache = locked.get_or_insert_with(|| updated.write());
                         match codec::decode(value) {
                             Ok(record) => cache.put(key, *revision, record),
-                            Err(error) => tracing::error!(target: LOG_TARGET, key, %error, "corrupt API key record"),
+                            Err(error) => tracing::error!(key, %error, "corrupt API key record"),
                         }
                     }
                     MetaChange::Deleted(MetaKey::Document(Record::TABLE, key)) => {
@@ -73,7 +71,7 @@ impl Cache {
             ControlFlow::Continue(())
         });
         if let Err(error) = outcome {
-            tracing::error!(target: LOG_TARGET, %error, "failed to load API keys; the unread ones are rejected");
+            tracing::error!(%error, "failed to load API keys; the unread ones are rejected");
         }
         cache
     }

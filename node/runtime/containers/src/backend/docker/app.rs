@@ -32,8 +32,6 @@ use crate::{
     runtime::Endpoint,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::app";
-
 /// The engine's DNS server listens here in each container.
 const EMBEDDED_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
@@ -117,7 +115,7 @@ impl DockerApp {
         let options = KillContainerOptionsBuilder::new().signal(signal).build();
         let kill = |docker: bollard::Docker| async move { docker.kill_container(&name, Some(options)).await };
         if let Err(error) = self.shared.engine.call(Call::Remove, kill).await {
-            tracing::debug!(target: LOG_TARGET, container = self.name.get(), signal, %error, "failed to send signal");
+            tracing::debug!(container = self.name.get(), signal, %error, "failed to send signal");
         }
     }
 }

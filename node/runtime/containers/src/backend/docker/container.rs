@@ -38,8 +38,6 @@ use crate::{
     runtime::Endpoint,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::container";
-
 /// Where the action proxy of every image listens.
 const PORT: u16 = 8080;
 
@@ -399,7 +397,6 @@ impl Container for DockerContainer {
                 Ok(_) => {}
                 Err(error) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         container = self.name(),
                         %error,
                         "failed to inspect container after losing its connection"
@@ -456,7 +453,6 @@ impl Container for DockerContainer {
             Ok(()) => self.resting = true,
             Err(error) if error.is_refusal() => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     container = self.name(),
                     %error,
                     "failed to pause prewarmed container; leaving it running"

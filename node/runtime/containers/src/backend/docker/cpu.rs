@@ -7,8 +7,6 @@ use bollard::models::ContainerCreateBody;
 use super::{arguments::Common, container::DockerContainer};
 use crate::{backend::Container, cpu_meter::CpuMeter};
 
-const LOG_TARGET: &str = "node::containers::backend::docker::cpu";
-
 /// The engine starts the containers, so the node's own affinity and quota do not apply to them.
 pub(super) fn cores(common: &Common) -> Option<usize> {
     let online = || std::fs::read_to_string("/sys/devices/system/cpu/online").ok();
@@ -33,7 +31,6 @@ pub(super) fn with_meter(mut container: DockerContainer, body: &ContainerCreateB
     if is_running && container.cpu_meter.is_none() {
         WARNING.call_once(|| {
             tracing::warn!(
-                target: LOG_TARGET,
                 container = container.name(),
                 "cannot see a container's processes, so its calls do not wait for free cores; run the node in the host's \
                  PID namespace"

@@ -13,8 +13,6 @@ use serde::Deserialize;
 
 use super::images::registry;
 
-const LOG_TARGET: &str = "node::containers::backend::docker::credentials";
-
 /// The key under which `docker login` stores Docker Hub credentials.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
@@ -70,7 +68,6 @@ impl Credentials {
         if !creds_store.is_empty() || !cred_helpers.is_empty() {
             let path = credentials.path.display();
             tracing::warn!(
-                target: LOG_TARGET,
                 %path,
                 "Docker credential helpers are not supported; using only the `auths` entries of the file"
             );

@@ -13,8 +13,6 @@ use tokio::{runtime::Handle, time};
 
 use super::metrics::DockerMetrics;
 
-const LOG_TARGET: &str = "node::containers::backend::docker::engine";
-
 /// Timeout of version requests and pings, as in OpenWhisk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -306,14 +304,13 @@ impl Engine {
             (Err(error), Some(true)) if gone => {
                 *answers = Some(false);
                 tracing::error!(
-                    target: LOG_TARGET,
                     %error,
                     "Docker engine is unavailable; containers cannot be started or removed until it recovers"
                 );
             }
             (_, Some(false)) if !gone => {
                 *answers = Some(true);
-                tracing::info!(target: LOG_TARGET, socket = self.0.socket, "Docker engine is available again");
+                tracing::info!(socket = self.0.socket, "Docker engine is available again");
             }
             (_, None) if !gone => *answers = Some(true),
             _ => {}

@@ -24,8 +24,6 @@ use crate::{
     manifest::Manifest,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::images";
-
 /// An image of the runtimes manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManagedImage {
@@ -201,12 +199,7 @@ impl Pulls {
             pulls.running.lock().remove(&name);
             // The caller reports failures.
             if pulled.is_ok() {
-                tracing::info!(
-                    target: LOG_TARGET,
-                    image = name,
-                    seconds = began.elapsed().as_secs_f64(),
-                    "image pulled"
-                );
+                tracing::info!(image = name, seconds = began.elapsed().as_secs_f64(), "image pulled");
             }
             pulled
         };

@@ -8,8 +8,6 @@ use crate::{
     built::{BuildOffer, PreparedBuild},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker";
-
 const MOUNT_POINT: &str = "/whisp-files";
 
 impl Shared {
@@ -28,7 +26,6 @@ impl Shared {
                     return Ok(container);
                 }
                 Err(CreateFailure::UnknownBindSource(_)) => tracing::warn!(
-                    target: LOG_TARGET,
                     "the Docker engine cannot see the data directory, so large files are copied into each container; \
                      give it the same path on the host"
                 ),

@@ -28,8 +28,6 @@ use crate::backend::{
     uploaded::{self, ImageSource, UploadedImage},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::images";
-
 const CONCURRENT_LOADS: usize = 2;
 
 /// Locked during a load or a removal. A clone protects the image from removal, as a container in the engine does.
@@ -77,7 +75,7 @@ impl Loads {
         let permits = Semaphore::new(CONCURRENT_LOADS);
         let loads = Self { engine, transfer, tag_prefix, images: Mutex::default(), permits };
         if let Err(error) = loads.adopt().await {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to list the uploaded images of a previous run");
+            tracing::warn!(%error, "failed to list the uploaded images of a previous run");
         }
         Arc::new(loads)
     }
@@ -124,7 +122,7 @@ impl Loads {
             let _permit = self.permits.acquire().await.map_err(failed)?;
             let name = image.name();
             match self.transfer.run(&self.engine, image, tag).await {
-                Ok(()) => tracing::info!(target: LOG_TARGET, image = name, "image loaded"),
+                Ok(()) => tracing::info!(image = name, "image loaded"),
                 Err(PullError::Image(cause)) => state.refusal = Some(cause),
                 Err(error) => return Err(error),
             }
@@ -160,7 +158,7 @@ impl Loads {
         let keys: Vec<String> = self.images.lock().keys().filter(|key| is_obsolete(key)).cloned().collect();
         for key in keys {
             if let Err(error) = self.remove_if_idle(&key, idle).await {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to remove an uploaded image");
+                tracing::warn!(%error, "failed to remove an uploaded image");
                 if !error.is_refusal() {
                     return;
                 }

@@ -38,8 +38,6 @@ use crate::{
     logs::{IdleLog, LogBuffer, LogMask, LogWatcher, SILENCE, Stream, longest_wait},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::logs";
-
 /// Delay before reading logs during an activation. Shorter activations cannot fill the files that the engine retains,
 /// and nobody follows them.
 const DRAIN_DELAY: Duration = Duration::from_millis(300);
@@ -232,7 +230,7 @@ impl Logs {
             docker.kill_container(&container, None::<KillContainerOptions>).await
         });
         let killed = killed.await.inspect_err(|error| {
-            tracing::debug!(target: LOG_TARGET, container = self.container, %error, "failed to kill container");
+            tracing::debug!(container = self.container, %error, "failed to kill container");
         });
         killed.is_ok()
     }
@@ -349,7 +347,7 @@ async fn next_of(file: &mut LogFile, has_exited: bool) -> Option<Result<Entry, B
             Ok(None) if !has_exited => backoff.sleep().await,
             Ok(next) => return next.map(Ok),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to read container log file");
+                tracing::warn!(%error, "failed to read container log file");
                 return Some(Err(Broken));
             }
         }
@@ -367,7 +365,7 @@ pub(super) fn follow(engine: &Engine, container: String) -> mpsc::Receiver<Resul
             () = sender.closed() => None,
         };
         if let Some(reason) = reason {
-            tracing::debug!(target: LOG_TARGET, container, reason, "container log stream failed");
+            tracing::debug!(container, reason, "container log stream failed");
             // The receiver may have been dropped.
             drop(sender.send(Err(Broken)).await);
         }

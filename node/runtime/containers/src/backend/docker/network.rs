@@ -17,8 +17,6 @@ use super::{
     engine::{Call, Engine, EngineError},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::network";
-
 /// Bridge option that enables inter-container communication.
 const ENABLE_ICC: &str = "com.docker.network.bridge.enable_icc";
 
@@ -168,7 +166,7 @@ impl Network {
     pub async fn repair(&self) -> Result<(), EngineError> {
         match self.inspect().await {
             Err(error) if error.is_not_found() && self.own.is_some() => {
-                tracing::warn!(target: LOG_TARGET, network = self.name, "Docker network is missing; recreating it");
+                tracing::warn!(network = self.name, "Docker network is missing; recreating it");
                 self.create().await
             }
             found => found.map(drop),

@@ -22,8 +22,6 @@ use super::{
     engine::{Call, Engine, EngineError},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::docker::removal";
-
 /// The backoff between sweeps.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
@@ -70,10 +68,9 @@ impl Removal {
         let removal = Self(Arc::new(Inner { engine, ownership, held: Mutex::default(), due: Notify::new() }));
         match removal.sweep().await {
             Ok(0) => {}
-            Ok(count) => tracing::info!(target: LOG_TARGET, count, "removed orphaned containers of a previous run"),
+            Ok(count) => tracing::info!(count, "removed orphaned containers of a previous run"),
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %error,
                     "failed to remove orphaned containers of a previous run; retrying"
                 );
@@ -101,7 +98,6 @@ impl Removal {
                     Ok(_) => time::sleep(SHUTDOWN_POLL).await,
                     Err(error) => {
                         tracing::warn!(
-                            target: LOG_TARGET,
                             %error,
                             "failed to remove containers during shutdown; retrying"
                         );
@@ -111,10 +107,7 @@ impl Removal {
             }
         };
         if time::timeout(SHUTDOWN_TIMEOUT, all_gone).await.is_err() {
-            tracing::error!(
-                target: LOG_TARGET,
-                "timed out removing containers; the next start with this data directory will remove them"
-            );
+            tracing::error!("timed out removing containers; the next start with this data directory will remove them");
         }
     }
 
@@ -123,7 +116,7 @@ impl Removal {
             self.0.due.notified().await;
             let mut backoff = RETRY;
             while let Err(error) = self.sweep().await {
-                tracing::debug!(target: LOG_TARGET, %error, "failed to remove orphaned containers; retrying");
+                tracing::debug!(%error, "failed to remove orphaned containers; retrying");
                 backoff.sleep().await;
             }
         }
@@ -153,7 +146,6 @@ impl Removal {
         let removed = self.0.engine.call(Call::Remove, move |docker| async move {
             if paused && let Err(error) = docker.unpause_container(&name).await {
                 tracing::debug!(
-                    target: LOG_TARGET,
                     container = name,
                     %error,
                     "failed to unpause container before removal"
@@ -174,7 +166,7 @@ impl Removal {
         if let Err(error) = self.remove(name.clone(), paused).await {
             // The engine client logs outages.
             if !matches!(error, EngineError::Silent { .. }) {
-                tracing::warn!(target: LOG_TARGET, container = name, %error, "failed to remove container; retrying");
+                tracing::warn!(container = name, %error, "failed to remove container; retrying");
             }
             self.0.due.notify_one();
         }

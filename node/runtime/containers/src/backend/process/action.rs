@@ -22,8 +22,6 @@ use crate::{
     built::interpreter_of,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process";
-
 /// Why an attempt to make a container failed.
 pub(super) enum Failure {
     Final(CreateError),
@@ -156,7 +154,6 @@ impl ProcessBackend {
                 Ok(zygote) => return zygotes::fork(zygote, sandbox, payload).await.map(Some),
                 // The zygote is only an optimization, so fall back to spawning.
                 Err(error) => tracing::warn!(
-                    target: LOG_TARGET,
                     kind = python.kind,
                     %error,
                     "failed to start Python zygote; spawning a new interpreter instead"

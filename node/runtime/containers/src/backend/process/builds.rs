@@ -43,8 +43,6 @@ pub use super::code::ReclaimMemory;
 use super::code::{JobError, Jobs};
 use crate::backend::toolchains::ToolchainError;
 
-const LOG_TARGET: &str = "node::containers::backend::process::builds";
-
 /// Settings of the `[builds]` section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -103,7 +101,7 @@ impl BuildError {
     }
 
     fn platform(error: impl std::fmt::Display) -> Self {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to run a build");
+        tracing::warn!(%error, "failed to run a build");
         Self::Platform
     }
 }

@@ -30,8 +30,6 @@ pub(super) use self::disk::{Disk, Durability, remove as remove_now};
 use super::{disk_stores::CacheSize, large_files::LinkDirectory};
 use crate::disk_space::{CACHE_MARGIN, SpaceRequester};
 
-const LOG_TARGET: &str = "node::containers::backend::process::code";
-
 /// How long a refusal or a lack of space is remembered, so that repeated invocations do not repeat the work.
 const FAILURE_EXPIRY: Duration = Duration::from_secs(120);
 
@@ -369,10 +367,10 @@ impl Cache {
         let content = self.policy.content;
         match &outcome {
             Ok(layer) => {
-                tracing::info!(target: LOG_TARGET, key, bytes = layer.stored.bytes, "added {content} to the cache");
+                tracing::info!(key, bytes = layer.stored.bytes, "added {content} to the cache");
             }
             Err(FillError::Refused(_) | FillError::Unavailable(_)) => {}
-            Err(error) => tracing::warn!(target: LOG_TARGET, key, %error, "failed to cache {content}"),
+            Err(error) => tracing::warn!(key, %error, "failed to cache {content}"),
         }
         let rejected = rejected.and_then(|path| self.discard(&path));
         remove(rejected.into_iter().collect()).await;
@@ -416,7 +414,7 @@ impl Cache {
 
     fn discard(&self, layer: &Path) -> Option<PathBuf> {
         let discarded = self.disk.discard(layer);
-        discarded.inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "failed to evict cached files")).ok()
+        discarded.inspect_err(|error| tracing::warn!(%error, "failed to evict cached files")).ok()
     }
 }
 
@@ -437,7 +435,7 @@ async fn remove(garbage: Vec<PathBuf>) {
         return;
     }
     if let Err(error) = spawn_blocking(move || garbage.iter().for_each(|path| disk::remove(path))).await {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to remove cached files");
+        tracing::warn!(%error, "failed to remove cached files");
     }
 }
 

@@ -49,8 +49,6 @@ use crate::{
     runtime::archive::Format,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process::code";
-
 /// Code that no container has used for this long is removed. The node removes obsolete code sooner.
 const IDLE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
@@ -264,7 +262,7 @@ impl CodeCache {
         match mount_layers(sandbox, &provided.layers).await.map_err(|error| CodeError::Platform(error.to_string()))? {
             None => Ok(provided),
             Some(reason) => {
-                tracing::warn!(target: LOG_TARGET, reason, "overlay mounts are unavailable; disabling the code cache");
+                tracing::warn!(reason, "overlay mounts are unavailable; disabling the code cache");
                 self.unsupported.get_or_init(|| reason);
                 Ok(PreparedCode::Inline.into())
             }

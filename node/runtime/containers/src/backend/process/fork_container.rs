@@ -25,8 +25,6 @@ use crate::{
     runtime::Endpoint,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process::fork";
-
 /// The longest wait for the template to tell how a fork has ended.
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -128,7 +126,7 @@ impl Container for ForkContainer {
     async fn terminate(&mut self) {
         match self.fork.set_frozen(false).await {
             Ok(()) => self.fork.terminate(libc::SIGTERM).await,
-            Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to resume fork before stopping it"),
+            Err(error) => tracing::warn!(%error, "failed to resume fork before stopping it"),
         }
     }
 

@@ -18,8 +18,6 @@ use whisp_sandbox::{FolderMount, ReadOnlyPath, Sandbox};
 use super::platform;
 use crate::backend::CreateError;
 
-const LOG_TARGET: &str = "node::containers::backend::process";
-
 /// Stands for all namespaces.
 pub const EVERYONE: &str = "*";
 
@@ -101,7 +99,7 @@ impl HostFolders {
         let known = problems.remove(name);
         if let Err(problem) = &checked {
             if known.is_none() {
-                tracing::warn!(target: LOG_TARGET, problem, "a host folder is unusable");
+                tracing::warn!(problem, "a host folder is unusable");
             }
             problems.insert(name.to_owned(), problem.clone());
         }

@@ -17,8 +17,6 @@ use std::{
 
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-const LOG_TARGET: &str = "node::containers::backend::process::door";
-
 /// The directory of listening sockets, accessible only to the node.
 #[derive(Debug)]
 pub(super) struct SocketDir {
@@ -117,6 +115,6 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
 
 fn remove(path: &Path) {
     if let Err(error) = fs::remove_file(path) {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to remove launcher socket");
+        tracing::warn!(%error, "failed to remove launcher socket");
     }
 }

@@ -12,8 +12,6 @@ use crate::{
     logs::error_heading,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process::container";
-
 /// An exit is reported again at this interval, because the container may have been in use.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -122,7 +120,7 @@ pub(super) fn with_printed_error(cause: String, output: &mut Output) -> String {
 pub(super) async fn terminate(sandbox: &Sandbox, signal: i32) {
     match sandbox.thaw_to_stop().await {
         Ok(()) => sandbox.terminate(signal).await,
-        Err(error) => tracing::warn!(target: LOG_TARGET, %error, "failed to resume container before stopping it"),
+        Err(error) => tracing::warn!(%error, "failed to resume container before stopping it"),
     }
 }
 

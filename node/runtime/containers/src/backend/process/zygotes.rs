@@ -13,8 +13,6 @@ use crate::{
     runtime::zygote::{ForkError, Order, Zygote},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process::zygotes";
-
 /// Holds one zygote. Locked on a blocking thread for the milliseconds that a start or fork takes.
 pub(super) type Slot = Arc<Mutex<Option<Zygote>>>;
 
@@ -35,7 +33,7 @@ impl Zygotes {
         let zygotes = self.clone();
         task::spawn(async move {
             if let Err(error) = zygotes.get(&interpreter).await {
-                warn!(target: LOG_TARGET, kind = interpreter.kind, %error, "failed to start Python zygote");
+                warn!(kind = interpreter.kind, %error, "failed to start Python zygote");
             }
         });
     }
@@ -52,7 +50,7 @@ impl Zygotes {
             let mut zygote = slot.lock();
             if zygote.is_none() {
                 let started = Zygote::start(&python, &program, &unpacker)?;
-                info!(target: LOG_TARGET, kind, pid = started.id(), "Python zygote started");
+                info!(kind, pid = started.id(), "Python zygote started");
                 *zygote = Some(started);
             }
             drop(zygote);
@@ -66,7 +64,7 @@ impl Zygotes {
         let slots = std::mem::take(&mut *self.slots.lock());
         let ended = task::blocking(move || slots.values().for_each(|slot| *slot.lock() = None));
         if let Err(error) = ended.await {
-            warn!(target: LOG_TARGET, %error, "failed to stop Python zygotes");
+            warn!(%error, "failed to stop Python zygotes");
         }
     }
 }
@@ -110,7 +108,7 @@ pub(super) async fn fork(slot: Slot, sandbox: &mut Sandbox, payload: Payload) ->
         };
         if let Err(ForkError::Zygote(error)) = &forked {
             // The next container starts another one.
-            warn!(target: LOG_TARGET, %error, "Python zygote failed; it will be restarted on next use");
+            warn!(%error, "Python zygote failed; it will be restarted on next use");
             *zygote = None;
         }
         forked

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-const LOG_TARGET: &str = "node::containers::backend::toolchains";
-
 /// What well-known activation scripts set to a directory of the installation.
 const DIRECTORIES: [(&str, &str); 5] = [
     ("TESSDATA_PREFIX", "share/tessdata"),
@@ -35,7 +33,7 @@ fn declared(directory: &Path) -> BTreeMap<String, String> {
     for file in files {
         match fs::read(&file).and_then(|json| Ok(serde_json::from_slice::<BTreeMap<String, String>>(&json)?)) {
             Ok(listed) => variables.extend(listed),
-            Err(error) => tracing::warn!(target: LOG_TARGET, ?file, %error, "a package's variables are unreadable"),
+            Err(error) => tracing::warn!(?file, %error, "a package's variables are unreadable"),
         }
     }
     variables

@@ -23,8 +23,6 @@ use super::{
     worker::Worker,
 };
 
-const LOG_TARGET: &str = "node::containers::backend::toolchains";
-
 /// For this long after a failure, builds do not wait for a tool that they can do without.
 const BACKOFF: Duration = Duration::from_secs(600);
 /// Versions that one solve tries.
@@ -138,7 +136,7 @@ impl Channel {
     async fn request(&self, request: WorkerRequest) -> Result<(), String> {
         let outcome = self.worker.run(request).await;
         *self.last_failure.lock() = outcome.is_err().then(Instant::now);
-        outcome.inspect_err(|error| tracing::warn!(target: LOG_TARGET, error, "a request to the channel failed"))
+        outcome.inspect_err(|error| tracing::warn!(error, "a request to the channel failed"))
     }
 }
 

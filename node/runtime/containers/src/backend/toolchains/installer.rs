@@ -28,8 +28,6 @@ use super::{
 };
 use crate::disk_space::SpaceRequester;
 
-const LOG_TARGET: &str = "node::containers::backend::toolchains";
-
 /// Of one unpacked toolchain.
 const MAX_INSTALLED_BYTES: u64 = 4 << 30;
 /// Packages and their unpacked files take at most about this many times the download.
@@ -98,8 +96,8 @@ impl Installer {
         task::spawn_on(&self.store.runtime, async move {
             let Some(outcome) = this.worker.stopped.run_until_cancelled(this.install(&id, pin)).await else { return };
             match &outcome {
-                Ok(_) => tracing::info!(target: LOG_TARGET, id, "toolchain installed"),
-                Err(error) => tracing::warn!(target: LOG_TARGET, id, error, "failed to install a toolchain"),
+                Ok(_) => tracing::info!(id, "toolchain installed"),
+                Err(error) => tracing::warn!(id, error, "failed to install a toolchain"),
             }
             let counter = if outcome.is_ok() { &this.metrics.installed } else { &this.metrics.failed };
             counter.inc();
@@ -207,7 +205,7 @@ impl Installer {
             if fetched.is_ok() && self.adopt(&package, &staging).await? {
                 self.metrics.from_cluster.inc_by(package.size);
             } else {
-                tracing::debug!(target: LOG_TARGET, package = package.path, ?fetched, "no valid copy in the cluster");
+                tracing::debug!(package = package.path, ?fetched, "no valid copy in the cluster");
                 missing.push(package);
             }
         }
@@ -222,7 +220,7 @@ impl Installer {
     pub async fn collect(&self, grace: Duration) {
         let store = Arc::clone(&self.store);
         if let Err(error) = on_disk(move || store.collect(grace)).await {
-            tracing::warn!(target: LOG_TARGET, error, "failed to remove unused toolchains");
+            tracing::warn!(error, "failed to remove unused toolchains");
         }
     }
 

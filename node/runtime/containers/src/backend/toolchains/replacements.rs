@@ -28,8 +28,6 @@ use super::{
 };
 use crate::{backend::interpreters::Found, built::interpreter_of};
 
-const LOG_TARGET: &str = "node::containers::backend::toolchains";
-
 #[derive(Default)]
 pub(crate) struct Replacements {
     /// By kind.
@@ -80,7 +78,7 @@ impl Replacements {
         link_programs(&toolchain, &links)?;
         store.remember_kind(&kind)?;
         let version = &toolchain.pin.version;
-        tracing::info!(target: LOG_TARGET, kind, version, "a downloaded interpreter replaces the host's");
+        tracing::info!(kind, version, "a downloaded interpreter replaces the host's");
         self.active.lock().insert(kind, Replacement { toolchain: toolchain.clone(), last_needed: Instant::now() });
         Ok(toolchain)
     }

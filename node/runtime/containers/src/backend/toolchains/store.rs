@@ -32,8 +32,6 @@ use super::{
     packages::{self, PackageStore},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::toolchains";
-
 /// The entry of `installed` that describes the host, and is rewritten at every start.
 pub(super) const HOST_DIR: &str = "host";
 const RECEIPT: &str = ".whisp-toolchain.json";
@@ -299,7 +297,7 @@ impl Store {
         // The rename must be durable before the first file is deleted.
         File::open(self.mounted())?.sync_all()?;
         remove_tree(&discarded);
-        tracing::info!(target: LOG_TARGET, id, "unused toolchain removed");
+        tracing::info!(id, "unused toolchain removed");
         Ok(true)
     }
 
@@ -343,7 +341,7 @@ pub(super) fn create_readable(path: &Path) -> io::Result<()> {
 pub(super) fn remove_tree(path: &Path) {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to remove toolchain files");
+        tracing::warn!(path = %path.display(), %error, "failed to remove toolchain files");
     }
 }
 

@@ -19,8 +19,6 @@ use crate::{
     spec::{PoolId, PoolSpec},
 };
 
-const LOG_TARGET: &str = "node::containers::minimum";
-
 /// How often the actor checks for containers that were evicted or destroyed. It is not told about those.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A container that has stayed up for this long ends a series of failures.
@@ -196,7 +194,6 @@ impl ActionActor {
         let Some(minimum) = self.minimums.get_mut(id).filter(|minimum| minimum.retry_at <= now) else { return };
         let delay = minimum.backoff.next_delay();
         tracing::warn!(
-            target: LOG_TARGET,
             action = %id.action,
             %error,
             retry_in = ?delay,

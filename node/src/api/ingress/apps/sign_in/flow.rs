@@ -34,7 +34,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "node::api::apps::sign_in::flow";
 /// Begins the name of a cookie with a browser's secret. The rest is random, so that tabs which begin at the same time do
 /// not overwrite each other's.
 const BROWSER_COOKIE_PREFIX: &str = "__Host-whisp-browser-";
@@ -142,7 +141,7 @@ impl<'a> Visit<'a> {
         match self.sso.provider(&code.attempt.provider)?.redeem_code(&authorization).await {
             // The cause lists the person's claims, and the app's scripts could read them from the page.
             Err(SsoError::Forbidden(cause)) => {
-                tracing::info!(target: LOG_TARGET, cause, host = self.host, "sign-in refused");
+                tracing::info!(cause, host = self.host, "sign-in refused");
                 let text = format!("Your account has no role in '{}'. Ask the app's team for access.", self.namespace);
                 Err(ApiError::new(ErrorCode::Forbidden, text))
             }
@@ -162,9 +161,9 @@ impl<'a> Visit<'a> {
             KeyError::Exists(_) => ApiError::bad_request("This sign-in has been used already."),
             error => error.into(),
         })?;
-        tracing::info!(target: LOG_TARGET, %namespace, %role, ?person, host, key = key.name, "signed in");
+        tracing::info!(%namespace, %role, ?person, host, key = key.name, "signed in");
         if let Some(cause) = &grant.warning {
-            tracing::warn!(target: LOG_TARGET, ?person, cause, "signed in with incomplete claims");
+            tracing::warn!(?person, cause, "signed in with incomplete claims");
         }
         Ok(key.uuid)
     }

@@ -22,8 +22,6 @@ use whisp_sandbox::Sandbox;
 use super::{BuildLog, BuildOptions, JobError, Jobs, Layering, large_files::Source};
 use crate::backend::process::cache::{Cache, Disk, Durability, FillError, Layer, Policy};
 
-const LOG_TARGET: &str = "node::containers::backend::process::builds";
-
 /// An installation that no build has used for this long is removed.
 const IDLE_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -145,9 +143,7 @@ impl Installations {
             jobs.unpack(Format::Zip, zip, into).await
         };
         let unpacked = self.cache.fill(&name, unpack).await;
-        unpacked
-            .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "failed to reuse a dependency layer"))
-            .ok()
+        unpacked.inspect_err(|error| tracing::warn!(%error, "failed to reuse a dependency layer")).ok()
     }
 
     /// The job runs in the caller's future and ends with it. The unpacker runs in the cache's task.

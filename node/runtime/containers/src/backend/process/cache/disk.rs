@@ -8,8 +8,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process::code";
-
 const STAMP: &str = ".stamp";
 
 /// Space charged at least for each file or directory, so that the capacity also bounds inodes.
@@ -132,7 +130,7 @@ pub(in super::super) fn remove(path: &Path) {
     }
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to remove cached files");
+            tracing::warn!(path = %path.display(), %error, "failed to remove cached files");
         }
         _ => {}
     }

@@ -11,8 +11,6 @@ use whisp_sandbox::Sandbox;
 
 use super::{JobError, memory_gauge::MemoryGauge};
 
-const LOG_TARGET: &str = "node::containers::backend::process::builds";
-
 /// What stays available on the machine, for the code of running programs and for growth between two checks.
 const MACHINE_MARGIN: u64 = 96 << 20;
 /// With less below its own limit, a job would keep reading its programs from the store's disk.
@@ -48,7 +46,7 @@ impl MemoryGuard {
                 // A job that cannot be paused has usually exited, which the caller notices.
                 let is_paused = sandbox.freeze().await.is_ok();
                 if !self.make_room(&machine).await {
-                    tracing::warn!(target: LOG_TARGET, "stopped a build, because the machine ran out of memory");
+                    tracing::warn!("stopped a build, because the machine ran out of memory");
                     return JobError::MachineOutOfMemory;
                 }
                 if let Err(error) = sandbox.thaw().await
@@ -95,7 +93,7 @@ pub(super) fn prefer_as_oom_victim(sandbox: &Sandbox) {
         children.split_whitespace().try_for_each(|pid| fs::write(format!("/proc/{pid}/oom_score_adj"), "1000"))
     };
     if let Err(error) = raise() {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to raise the OOM score of a build");
+        tracing::warn!(%error, "failed to raise the OOM score of a build");
     }
 }
 

@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use whisp_images::RunConfig;
 
-const LOG_TARGET: &str = "node::containers::backend::process::images";
-
 /// Any number of tags can share one image, so the cache's capacity does not bound them.
 const MAX_RECORDS: usize = 1024;
 
@@ -79,7 +77,7 @@ impl Records {
         if self.by_reference.remove(reference).is_some()
             && let Err(error) = fs::remove_file(self.path(reference))
         {
-            tracing::warn!(target: LOG_TARGET, image = reference, %error, "failed to remove an image record");
+            tracing::warn!(image = reference, %error, "failed to remove an image record");
         }
     }
 

@@ -22,8 +22,6 @@ use crate::backend::{
     uploaded::{self, UploadedImage, printable},
 };
 
-const LOG_TARGET: &str = "node::containers::backend::process::images";
-
 /// An image that can be started. Holding it protects its files from eviction.
 #[derive(Debug, Clone)]
 pub(super) struct Cached {
@@ -106,7 +104,7 @@ impl Store {
             let outcome = pulled.as_ref().map_or(Outcome::Failed, |(_, outcome)| *outcome);
             store.puller.metrics.pulls(outcome).inc();
             if let Err(error) = &pulled {
-                tracing::info!(target: LOG_TARGET, image = %reference, %error, "failed to pull image");
+                tracing::info!(image = %reference, %error, "failed to pull image");
             }
             store.pulls.lock().remove(&reference);
             pulled.map(|(cached, _)| cached)
@@ -135,7 +133,7 @@ impl Store {
         let new = Arc::clone(&record);
         let stored = self.update(&record.reference, move |records| records.insert(new)).await;
         stored.map_err(|error| PullError::Node(format!("cannot record the image: {error}")))?;
-        tracing::info!(target: LOG_TARGET, image = record.reference, digest = record.digest, "image pulled");
+        tracing::info!(image = record.reference, digest = record.digest, "image pulled");
         Ok((Cached { record, files }, Outcome::Downloaded))
     }
 
