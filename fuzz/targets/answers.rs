@@ -6,16 +6,16 @@
 use std::{cell::OnceCell, os::unix::net::UnixStream, time::Duration};
 
 use libfuzzer_sys::fuzz_target;
-use node::{
-    containers::backend::{Connection, Loss},
+use protocol::{ActivationStatus, ByteSize, activation::Response, command::LONGEST_RESULT};
+use serde_json::value::RawValue;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use whisp_containers::{
+    backend::{Connection, Loss},
     runtime::{
         AnswerBody, AnswerLimits, Endpoint, InitVerdict, Observed, ProxyConnection, RunVerdict, classify_init,
         classify_run,
     },
 };
-use protocol::{ActivationStatus, ByteSize, activation::Response, command::LONGEST_RESULT};
-use serde_json::value::RawValue;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Small, so that short inputs exceed them.
 const LIMITS: AnswerLimits = AnswerLimits { limit: ByteSize(512), truncation: ByteSize(64) };

@@ -16,7 +16,7 @@ use libfuzzer_sys::{
     arbitrary::{self, Arbitrary},
     fuzz_target,
 };
-use node::runtime::archive::{Format, Limits, unpack};
+use whisp_containers::runtime::archive::{Format, Limits, unpack};
 use zip::{CompressionMethod, write::SimpleFileOptions};
 
 /// Small, so that short inputs exceed them.

@@ -4,10 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use node::{
-    api::framing::{MAX_HEAD, Request},
-    entities::resolved::ResolvedAction,
-};
+use node::api::framing::{MAX_HEAD, Request};
 use protocol::{
     EntityName, EntityPath, Revision, codec,
     entity::{
@@ -22,6 +19,7 @@ use protocol::{
     limits::{EffectiveLimits, SystemLimits},
 };
 use serde_json::value::RawValue;
+use whisp_entities::resolved::ResolvedAction;
 
 struct SomeKinds;
 

@@ -4,7 +4,6 @@ use whisp_testkit::layers::Layers;
 
 #[test]
 fn modules_use_only_lower_layers() {
-    let mut violations = Layers::read(env!("CARGO_MANIFEST_DIR")).upward_imports();
-    violations.retain(|import| !(import.is_reexport && import.item.starts_with("compat::")));
+    let violations = Layers::read(env!("CARGO_MANIFEST_DIR")).upward_imports();
     assert!(violations.is_empty(), "{violations:#?}");
 }

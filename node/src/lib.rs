@@ -23,7 +23,6 @@
 //! | `node` | Starts and stops all of the above |
 //! | `workers` | The subcommands that the node starts in sandboxes |
 //! | `cli` | The commands that need a local node |
-//! | `compat` | The released paths and types. Other modules only re-export them |
 
 // The client is only `main.rs` and `whisp-cli`.
 #![cfg(feature = "server")]
@@ -36,9 +35,6 @@ mod app_schedules;
 pub mod backup;
 mod backup_encryption;
 pub mod cli;
-// Deprecated in unit tests only, so that lint fails if other code in this crate uses a released form.
-#[cfg_attr(test, deprecated = "use the complete private type")]
-mod compat;
 pub mod config;
 mod dependents;
 mod disk_meter;
@@ -55,12 +51,7 @@ mod shared_settings;
 mod sso;
 pub mod workers;
 
-pub use whisp_base::clock;
-
 use whisp_base::allocations::CountingAllocator;
-
-#[allow(deprecated)]
-pub use self::compat::paths::{activations, auth, cluster, containers, entities, invoke, runtime, telemetry};
 
 /// A node allocates a few dozen small things per invocation on one thread and frees half of them on another.
 #[global_allocator]

@@ -33,7 +33,7 @@ mod toolchains;
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -51,6 +51,7 @@ use whisp_cluster::{
 };
 use whisp_containers::{Pools, backend::Backend};
 use whisp_egress::Egress;
+use whisp_entities::auth::Users;
 use whisp_feeds::Feeds;
 use whisp_gateway::Gateway;
 use whisp_invoke::Invoker;
@@ -118,10 +119,7 @@ pub struct Node {
     rejoining: CancellationToken,
     rollout_driver: CancellationToken,
     servers: Vec<ServerHandle>,
-    pub(crate) admin: AdminState,
-    /// Backs [`Node::admin`], which returns a reference.
-    #[allow(deprecated)]
-    pub(crate) released_admin: OnceLock<admin::Admin>,
+    admin: AdminState,
     /// Dropped last: openraft and the proposers, which must never wait behind requests.
     raft: Threads,
     /// Runs accepted activations and container tasks.
@@ -230,6 +228,14 @@ impl Node {
 
     pub fn registry(&self) -> &Registry {
         &self.admin.registry
+    }
+
+    pub fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
+    pub fn users(&self) -> &Users {
+        &self.admin.users
     }
 
     fn announce(&self) {

@@ -87,8 +87,6 @@ pub use self::{
 };
 pub(crate) use self::{overview::report::Reporter, socket::socket_path, status::StatusCollector};
 use crate::backup;
-#[allow(deprecated)]
-pub use crate::compat::admin::{Admin, StatusSource, serve};
 
 /// Maximum size of a request body.
 pub(crate) const MAX_BODY: usize = 64 << 10;

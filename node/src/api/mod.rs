@@ -69,8 +69,6 @@ pub(crate) use self::{
         hosts::url::probe_origins,
     },
 };
-#[allow(deprecated)]
-pub use crate::compat::api::{AppState, serve};
 
 /// Maximum URI length in bytes.
 const MAX_URI: usize = 8 << 10;

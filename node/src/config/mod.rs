@@ -1,5 +1,5 @@
 //! Configuration, in two types: `Raw` is the parsed file (every field optional, unknown keys rejected), and `NodeConfig`
-//! is the validated form that the node uses. [`Config`] and [`Settings`] are its released forms.
+//! is the validated form that the node uses.
 //!
 //! In increasing precedence, a value comes from its default, the TOML file, the environment (`WHISP_…`) or a flag.
 //! `cli/start.rs` writes the last two into `Raw`. `node/whisp.example.toml` describes every key and its default.
@@ -72,17 +72,15 @@ pub use self::{
     ip_network::IpNetwork,
     raft::{Raft, TimerSettings},
 };
-#[allow(deprecated)]
-pub use crate::compat::config::{Config, Overrides, Settings};
 
 /// The validated configuration of a node.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeConfig {
+pub struct NodeConfig {
     pub data_dir: PathBuf,
     pub min_free_disk: ByteSize,
     pub node_name: String,
     pub labels: NodeLabels,
-    pub written: shared::WrittenKeys,
+    pub(crate) written: shared::WrittenKeys,
     pub dev: bool,
     pub log_format: LogFormat,
     pub drain_timeout: Duration,
@@ -92,36 +90,36 @@ pub(crate) struct NodeConfig {
     pub public_url: Option<String>,
     /// `http.apps_domain`.
     pub apps_domain: String,
-    pub tls: Option<tls::Tls>,
-    pub dashboard: Option<dashboard::Dashboard>,
+    pub(crate) tls: Option<tls::Tls>,
+    pub(crate) dashboard: Option<dashboard::Dashboard>,
     pub cluster: Cluster,
     /// `cluster.leave_on_stop`.
     pub leaves_on_stop: bool,
     pub raft: Raft,
     pub timers: TimerSettings,
-    pub resources: resources::Resources,
+    pub(crate) resources: resources::Resources,
     pub containers: Containers,
     /// `containers.api_host`.
-    pub api_host: ApiHost,
+    pub(crate) api_host: ApiHost,
     pub process: ProcessOptions,
     /// `None` unless `images.enabled` is set.
     pub images: Option<ImageSettings>,
     pub limits: SystemLimits,
-    pub implied_maximums: maximums::ImpliedMaximums,
+    pub(crate) implied_maximums: maximums::ImpliedMaximums,
     pub activations: Activations,
     /// `activations.max_call_depth`.
     pub max_call_depth: u32,
     pub logs: whisp_invoke::logs::StoreLimits,
-    pub idempotency: idempotency::KeyLimits,
+    pub(crate) idempotency: idempotency::KeyLimits,
     pub parameter_storage: Keyring,
     pub auth: Auth,
-    pub sso: sso::SsoConfig,
-    pub egress: egress::Egress,
+    pub(crate) sso: sso::SsoConfig,
+    pub(crate) egress: egress::Egress,
     pub feeds: whisp_feeds::Limits,
-    pub catalog: catalog::Catalog,
-    pub gateway: gateway::Gateway,
-    pub apps: apps::Apps,
-    pub versions: versions::Versions,
+    pub(crate) catalog: catalog::Catalog,
+    pub(crate) gateway: gateway::Gateway,
+    pub(crate) apps: apps::Apps,
+    pub(crate) versions: versions::Versions,
     pub dead_letters: DeadLetterSize,
     pub delayed_calls: protocol::delay::DelayedSize,
     pub maps: whisp_invoke::maps::MapSettings,
@@ -129,9 +127,9 @@ pub(crate) struct NodeConfig {
     pub max_state_size: ByteSize,
     /// `backups.recipients`.
     pub backup_recipients: Vec<crate::backup_encryption::Recipient>,
-    pub backups: Option<backups::Backups>,
+    pub(crate) backups: Option<backups::Backups>,
     pub prices: Prices,
-    pub metrics: telemetry::Metrics,
+    pub(crate) metrics: telemetry::Metrics,
     pub tracing: Option<Tracing>,
 }
 
@@ -359,6 +357,14 @@ impl Raw {
 }
 
 impl NodeConfig {
+    /// The configuration of `file` alone, without flags or the environment.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the file or the key.
+    pub fn load(file: &Path) -> Result<Self, ConfigError> {
+        Raw::read(Some(file))?.checked()
+    }
+
     /// The URL at which clients reach the API, without a trailing slash. `api_addr` is the bound address.
     pub fn public_url(&self, api_addr: SocketAddr) -> String {
         match &self.public_url {

@@ -1,11 +1,6 @@
 //! Starts a node's parts in dependency order. `execution` and `features` list theirs in the same way.
 
-use std::{
-    net::SocketAddr,
-    path::Path,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use whisp_base::{clock, task, test_hooks};
 use whisp_containers::manifest::Manifest;
@@ -22,7 +17,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; nothing is left running.
-    pub(crate) async fn launch(mut config: NodeConfig) -> Result<Self, NodeError> {
+    pub async fn launch(mut config: NodeConfig) -> Result<Self, NodeError> {
         let started_ms = clock::unix_ms();
         let manifest = match &config.containers.runtimes_manifest {
             None => Manifest::upstream(),
@@ -120,7 +115,6 @@ impl Node {
             rollout_driver,
             servers,
             admin,
-            released_admin: OnceLock::new(),
             raft,
             work,
         })

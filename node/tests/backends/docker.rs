@@ -15,12 +15,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::containers::backend::{
+use protocol::ByteSize;
+use serde_json::{Value, json};
+use whisp_containers::backend::{
     Backend, Container, ContainerSpec, CreateError,
     docker::{DockerBackend, DockerConfig, DockerMetrics, ImageConfig, ManagedImage},
 };
-use protocol::ByteSize;
-use serde_json::{Value, json};
 use whisp_testkit::images::{Engine, Image, SOCKET};
 
 use self::engine::Proxy;
@@ -133,7 +133,7 @@ fn spec(kind: &str, image: Option<&str>) -> ContainerSpec {
 /// Replaces the connection to a container, as the invoker does when it has been idle too long.
 async fn reconnect(running: &mut Running) {
     let connection = running.container.connect().await.expect("a connection");
-    running.proxy = node::runtime::ProxyConnection::new(connection).expect("a non-blocking socket");
+    running.proxy = whisp_containers::runtime::ProxyConnection::new(connection).expect("a non-blocking socket");
 }
 
 /// Waits until `probe` is true.

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use node::runtime::{AnswerLimits, InitVerdict};
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_containers::runtime::{AnswerLimits, InitVerdict};
 
 use crate::{
     suite::{Running, Subject},

@@ -1,11 +1,11 @@
 use std::{process::Command, sync::OnceLock, time::Duration};
 
-use node::{
-    containers::backend::{Backend, ContainerSpec, CreateError},
-    runtime::InitVerdict,
-};
 use protocol::{ActivationStatus, ByteSize};
 use serde_json::{Value, json};
+use whisp_containers::{
+    backend::{Backend, ContainerSpec, CreateError},
+    runtime::InitVerdict,
+};
 
 use crate::{
     suite::{Program, Running, Subject, run_all},

@@ -6,16 +6,18 @@ mod roots;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use node::containers::backend::{
-    Backend, ContainerRequest, ContainerSpec, CreateError,
-    docker::{ImageConfig, ManagedImage},
-    process::images::{ImageOptions, Images},
-    sandbox::{NetworkOptions, SandboxConfig},
-};
 use protocol::ByteSize;
 use serde_json::{Value, json};
-use whisp_containers::workload::Workload;
+use whisp_containers::{
+    backend::{
+        Backend, ContainerRequest, ContainerSpec, CreateError,
+        docker::{ImageConfig, ManagedImage},
+        process::images::{ImageOptions, Images},
+    },
+    workload::Workload,
+};
 use whisp_egress::{Egress, EgressConfig};
+use whisp_sandbox::{NetworkOptions, SandboxConfig};
 use whisp_testkit::{oci::Image, registry::Registry};
 
 use crate::{
@@ -79,7 +81,7 @@ impl Fixture {
     async fn try_run(&self, image: Option<&str>) -> Result<Running, CreateError> {
         let mut running = Running::connect(self.process.backend.create(spec(image)).await?).await;
         let verdict = running.init(&support::text(EVALUATE), std::time::Duration::from_secs(60)).await;
-        assert_eq!(verdict, node::runtime::InitVerdict::Initialized);
+        assert_eq!(verdict, whisp_containers::runtime::InitVerdict::Initialized);
         Ok(running)
     }
 

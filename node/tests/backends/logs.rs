@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use node::runtime::{AnswerLimits, InitVerdict};
 use protocol::ByteSize;
 use serde_json::json;
+use whisp_containers::runtime::{AnswerLimits, InitVerdict};
 use whisp_testkit::images::{Engine, Image, SOCKET};
 
 use crate::{

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use node::runtime::{Answer, AnswerBody, AnswerLimits, Endpoint, InitVerdict, Observed};
 use protocol::{ActivationStatus, ByteSize};
 use serde_json::{Value, json};
+use whisp_containers::runtime::{Answer, AnswerBody, AnswerLimits, Endpoint, InitVerdict, Observed};
 
 use crate::{
     suite::{ABNORMAL_INIT, ABNORMAL_RUN, Program, Running, Subject, run_all},
@@ -307,12 +307,17 @@ async fn malformed_requests_are_bad_requests() {
     let mut running = Running::with(&subject, Program::Echo).await.expect("a program");
     for body in ["{", "5", "null"] {
         let outcome = running
-            .call(node::runtime::Endpoint::Run, body.as_bytes(), LONG, node::runtime::AnswerLimits::default())
+            .call(
+                whisp_containers::runtime::Endpoint::Run,
+                body.as_bytes(),
+                LONG,
+                whisp_containers::runtime::AnswerLimits::default(),
+            )
             .await;
         match outcome.observed {
-            node::runtime::Observed::Answer(answer) => {
+            whisp_containers::runtime::Observed::Answer(answer) => {
                 assert_eq!(answer.status, 500);
-                let body = node::runtime::AnswerBody::Whole(br#"{"error":"Bad request."}"#.to_vec());
+                let body = whisp_containers::runtime::AnswerBody::Whole(br#"{"error":"Bad request."}"#.to_vec());
                 assert_eq!(answer.body, body);
             }
             other => panic!("{other:?}"),

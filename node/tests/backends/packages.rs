@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
-use node::runtime::InitVerdict;
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_containers::runtime::InitVerdict;
 use whisp_testkit::{cache, skip};
 use zip::{ZipWriter, write::SimpleFileOptions};
 

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use node::{containers::backend::Backend, runtime::InitVerdict};
 use protocol::{ActivationStatus, ByteSize};
 use serde_json::{Value, json};
+use whisp_containers::{backend::Backend, runtime::InitVerdict};
 
 use crate::{
     suite::{Program, Running, Subject, run_all},

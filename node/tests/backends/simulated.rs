@@ -1,6 +1,6 @@
-use node::containers::backend::simulated::{Script, SimulatedBackend, Step, Then};
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_containers::backend::simulated::{Script, SimulatedBackend, Step, Then};
 
 use crate::suite::{ABNORMAL_INIT, ABNORMAL_RUN, Program, Running, Subject, run_all};
 

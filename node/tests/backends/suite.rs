@@ -10,8 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{
-    containers::backend::{
+use protocol::{ActivationStatus, ByteSize, activation::Response};
+use serde_json::{Value, json};
+use whisp_containers::{
+    backend::{
         Backend, CONNECT_RETRY, CollectedLogs, Connection, Container, ContainerSpec, LogRequest, Loss, has_ended,
     },
     runtime::{
@@ -19,8 +21,6 @@ use node::{
         classify_run,
     },
 };
-use protocol::{ActivationStatus, ByteSize, activation::Response};
-use serde_json::{Value, json};
 
 /// What an action does. Arguments are objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

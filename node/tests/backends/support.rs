@@ -7,11 +7,11 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use node::containers::backend::{
+use whisp_containers::backend::{
     Backend,
     process::{ProcessBackend, ProcessConfig, ProcessOptions},
-    sandbox::SandboxConfig,
 };
+use whisp_sandbox::SandboxConfig;
 use zip::write::SimpleFileOptions;
 
 /// The program `whisp`; somewhere else when the tests run as a user who cannot read the folder of the build.

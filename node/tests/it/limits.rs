@@ -1,7 +1,7 @@
 //! `…/limits`, and what they limit.
 
-use node::auth::LimitsUpdate;
 use serde_json::json;
+use whisp_entities::auth::LimitsUpdate;
 
 use super::{client::Client, golden, set_limits, user};
 

@@ -21,7 +21,6 @@ mod metrics;
 mod openapi;
 mod packages;
 mod proxies;
-mod public_paths;
 mod reference;
 mod removals;
 mod sequences;
@@ -42,14 +41,11 @@ use std::{
     time::Duration,
 };
 
-use node::{
-    auth::{LimitsUpdate, NewUser, Users},
-    cluster::raft::Groups,
-    config::{BackendChoice, Config, Overrides, Settings},
-    node::Node,
-};
+use node::{config::NodeConfig, node::Node};
 use serde_json::Value;
 use tokio::sync::oneshot;
+use whisp_cluster::raft::Groups;
+use whisp_entities::auth::{LimitsUpdate, NewUser, Users};
 
 use self::client::Client;
 
@@ -92,37 +88,30 @@ fn node() -> Arc<TestNode> {
 
 impl TestNode {
     /// `configure` changes the defaults.
-    fn start(name: &str, configure: impl FnOnce(&mut Config)) -> Self {
-        Self::start_with(name, |settings| configure(&mut settings.config))
-    }
-
-    fn start_with(name: &str, configure: impl FnOnce(&mut Settings)) -> Self {
+    fn start(name: &str, configure: impl FnOnce(&mut NodeConfig)) -> Self {
         // Shown with a test that fails.
         let _ = tracing_subscriber::fmt().with_test_writer().with_ansi(false).try_init();
         let folder = tempfile::tempdir().expect("a folder");
-        let overrides = Overrides {
-            data_dir: Some(folder.path().join(name)),
-            node_name: Some(name.into()),
-            api_addr: Some(([127, 0, 0, 1], 0).into()),
-            backend: Some(BackendChoice::Simulated),
-            // The default depends on the machine.
-            memory: Some("2GB".parse().expect("a size")),
-            ..Overrides::default()
-        };
-        let mut settings = Settings::load(None, overrides).expect("a valid configuration");
-        configure(&mut settings);
+        let (file, data_dir) = (folder.path().join("whisp.toml"), folder.path().join(name));
+        // The default memory depends on the machine.
+        let settings = format!(
+            "data_dir = {data_dir:?}\nnode_name = {name:?}\nhttp.api_addr = '127.0.0.1:0'\n\
+             containers.backend = 'simulated'\ncontainers.memory = '2GB'"
+        );
+        std::fs::write(&file, settings).expect("a file");
+        let mut config = NodeConfig::load(&file).expect("a valid configuration");
+        configure(&mut config);
         let (started, start) = mpsc::channel();
         let (running, ended) = oneshot::channel();
         let thread = std::thread::spawn(move || {
             let system = actix_web::rt::System::new();
             let store = system.block_on(async {
-                let node = Node::start_with(settings).await.expect("a node");
-                let admin = node.admin();
-                let groups = admin.nodes.groups.clone();
+                let node = Node::launch(config).await.expect("a node");
+                let groups = node.groups().clone();
                 let store = groups.store().clone();
-                started.send((node.api_addr(), admin.users.clone(), groups)).expect("the test waits");
-                // Until nobody holds the other end; as `Node::run` does, it follows who the others are meanwhile.
-                let followed = admin.nodes.groups.clone();
+                started.send((node.api_addr(), node.users().clone(), groups)).expect("the test waits");
+                // Until nobody holds the other end; as `Node::serve` does, it follows who the others are meanwhile.
+                let followed = node.groups().clone();
                 tokio::select! {
                     _ = ended => {}
                     () = followed.follow_table() => {}

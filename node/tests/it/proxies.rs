@@ -11,9 +11,9 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 const FORWARDED_FOR: &str = "X-Forwarded-For";
 
 fn node(trusted_proxies: &[&str]) -> TestNode {
-    TestNode::start_with("proxied", |settings| {
-        settings.config.auth.failed_logins_per_minute = LIMIT;
-        settings.proxy.trusted_proxies = trusted_proxies.iter().map(|network| network.parse().unwrap()).collect();
+    TestNode::start("proxied", |config| {
+        config.auth.failed_logins_per_minute = LIMIT;
+        config.proxy.trusted_proxies = trusted_proxies.iter().map(|network| network.parse().unwrap()).collect();
     })
 }
 

@@ -1,14 +1,8 @@
 //! Settings as people type them, in flags, the environment and the configuration file.
 
-use std::{
-    fs,
-    io::{Read, Write},
-    process::Command,
-    rc::Rc,
-    time::Duration,
-};
+use std::{fs, process::Command, rc::Rc};
 
-use node::config::{BackendChoice, Config, LogFormat, Overrides, Settings, StoreLevel};
+use node::config::{BackendChoice, LogFormat, NodeConfig, StoreLevel};
 use protocol::ByteSize;
 use serde_json::json;
 use whisp_testkit::{free_address, isolation};
@@ -19,10 +13,10 @@ use crate::cli::{
     told,
 };
 
-fn load(bytes: impl AsRef<[u8]>) -> Result<Config, String> {
+fn load(bytes: impl AsRef<[u8]>) -> Result<NodeConfig, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), bytes).unwrap();
-    Config::load(Some(file.path()), Overrides::default()).map_err(|error| error.to_string())
+    NodeConfig::load(file.path()).map_err(|error| error.to_string())
 }
 
 fn start(command: &mut Command) -> Node {
@@ -204,48 +198,4 @@ fn host_names_are_resolved() {
         assert!(api(true, "both").unwrap_err().starts_with("dev: requires a loopback API address"));
         assert!(api(false, "unknown").unwrap_err().starts_with("http.api_addr: cannot resolve \"unknown\": "));
     });
-}
-
-#[test]
-fn a_config_alone_gets_the_default_settings() {
-    let overrides = || Overrides { data_dir: Some("elsewhere".into()), ..Overrides::default() };
-    let (loaded, converted) = (Settings::load(None, overrides()).unwrap(), Config::load(None, overrides()).unwrap());
-    let public = |it: Settings| format!("{:?}", (it.config, it.proxy, it.timers, it.process));
-    assert_eq!(public(converted.into()), public(loaded));
-}
-
-#[test]
-fn an_embedded_node_uses_its_config_and_shares_its_admin_state() {
-    let (data, sockets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut config = load("http.api_addr = '127.0.0.1:0'\ncontainers.backend = 'simulated'").unwrap();
-    config.data_dir = data.path().to_owned();
-    config.node_name = "embedded".to_owned();
-    config.limits.memory_mb.max = 384;
-    config.limits.timeout_ms.max = 120_000;
-    let system = actix_web::rt::System::new();
-    let store = system.block_on(async {
-        let node = node::node::Node::start(config.clone()).await.unwrap();
-        let admin = node.admin().clone();
-        let store = admin.nodes.groups.store().clone();
-        assert_eq!(format!("{:?}", admin.status.config), format!("{config:?}"));
-        assert_eq!(admin.status.collect().unwrap().node_name, "embedded");
-
-        let server = node::admin::serve(sockets.path(), admin).unwrap();
-        let handle = server.handle();
-        actix_web::rt::spawn(server);
-        let mut socket = node::admin::connect(sockets.path()).unwrap();
-        let response = tokio::task::spawn_blocking(move || {
-            socket.write_all(b"GET /status HTTP/1.1\r\nHost: whisp\r\nConnection: close\r\n\r\n").unwrap();
-            let mut response = String::new();
-            socket.read_to_string(&mut response).unwrap();
-            response
-        });
-        let response = response.await.unwrap();
-        assert!(response.starts_with("HTTP/1.1 200") && response.contains(r#""node_name":"embedded""#), "{response}");
-        handle.stop(false).await;
-        node.stop(false).await;
-        store
-    });
-    drop(system);
-    store.close(Duration::from_secs(30)).unwrap();
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use node::{auth::LimitsUpdate, config::StoreLevel};
+use node::config::StoreLevel;
 use serde_json::{Value, json};
+use whisp_entities::auth::LimitsUpdate;
 
 use super::{TestNode, client::Client, cluster::levels::until, invoke::script};
 

@@ -2,10 +2,11 @@
 
 use std::{fs, path::PathBuf, process::Command, thread};
 
-use node::{clock, config::Config};
+use node::config::NodeConfig;
 use protocol::level::FeatureLevel;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use whisp_base::clock;
 
 use super::{
     TestNode, anonymous,
@@ -20,7 +21,7 @@ struct Operated {
 }
 
 impl Operated {
-    fn start(folder: &TempDir, configure: impl FnOnce(&mut Config)) -> Self {
+    fn start(folder: &TempDir, configure: impl FnOnce(&mut NodeConfig)) -> Self {
         let data = folder.path().join("data");
         let node = TestNode::start("throttled", |config| {
             config.data_dir.clone_from(&data);
@@ -97,7 +98,8 @@ fn enforced(user: &Client) -> Vec<String> {
 #[test]
 fn system_rates_hold_only_while_the_switch_is_on() {
     let folder = TempDir::new().unwrap();
-    let zero = |config: &mut Config| (config.limits.invocations_per_minute, config.limits.fires_per_minute) = (0, 0);
+    let zero =
+        |config: &mut NodeConfig| (config.limits.invocations_per_minute, config.limits.fires_per_minute) = (0, 0);
     let node = Operated::start(&folder, zero);
     let (user, raised) = (node.user("plain"), node.user("raised"));
     user.put("triggers/t", &json!({})).ok();

@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path};
 
-use node::containers::backend::sandbox::NetworkOptions;
 use protocol::ByteSize;
+use whisp_sandbox::NetworkOptions;
 
 use super::{
     firewall::forwarding_state,

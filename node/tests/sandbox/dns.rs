@@ -10,8 +10,8 @@ use std::{
     },
 };
 
-use node::containers::backend::sandbox::NetworkOptions;
 use protocol::ByteSize;
+use whisp_sandbox::NetworkOptions;
 
 use super::{
     lan::own_resolv_conf,

@@ -6,9 +6,9 @@ use std::{
     net::{TcpListener, UdpSocket},
 };
 
-use node::containers::backend::sandbox::{Ipv4Subnet, NetworkOptions, SandboxConfig, SandboxHost};
 use protocol::ByteSize;
 use rustix::fs::{FlockOperation, flock};
+use whisp_sandbox::{Ipv4Subnet, NetworkOptions, SandboxConfig, SandboxHost};
 
 use super::{
     lan::{DENIED, HOST, INTERNET, Lan, METADATA, Prober, accept_all, sh},

@@ -2,8 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use node::containers::backend::sandbox::{CODE_DIR, CodeMount, Mounted, ReadOnlyPath, SandboxError};
 use protocol::ByteSize;
+use whisp_sandbox::{CODE_DIR, CodeMount, Mounted, ReadOnlyPath, SandboxError};
 
 use super::support::{World, isolated, python, run, tool};
 

@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
-use node::containers::backend::sandbox::Sandbox;
 use protocol::ByteSize;
 use rustix::net::{
     AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recv, sendmsg,
     socketpair,
 };
 use serde_json::{Value, json};
+use whisp_sandbox::Sandbox;
 
 use super::{
     escapes::{self, Surroundings},

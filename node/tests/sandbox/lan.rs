@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use node::containers::backend::sandbox::Sandbox;
 use protocol::ByteSize;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
+use whisp_sandbox::Sandbox;
 
 use super::support::{Running, World, python, tool};
 

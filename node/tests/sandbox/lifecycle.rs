@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use node::containers::backend::sandbox::SandboxError;
 use protocol::ByteSize;
+use whisp_sandbox::SandboxError;
 
 use super::support::{World, eventually, hide_cgroup_v2, isolated, python, start};
 

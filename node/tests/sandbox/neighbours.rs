@@ -2,8 +2,8 @@
 
 use std::{fs, io::Write, path::PathBuf};
 
-use node::containers::backend::sandbox::{NetworkOptions, SandboxConfig, SandboxHost};
 use protocol::ByteSize;
+use whisp_sandbox::{NetworkOptions, SandboxConfig, SandboxHost};
 
 use super::{
     lan::{INTERNET, Lan, METADATA, Prober, sh},

@@ -6,9 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use node::containers::backend::sandbox::{NetworkOptions, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
 use protocol::ByteSize;
-use whisp_sandbox::DiskOptions;
+use whisp_sandbox::{DiskOptions, NetworkOptions, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
 
 use super::{
     lan::sh,

@@ -14,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::containers::backend::sandbox::{NetworkOptions, Payload, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
 use protocol::ByteSize;
+use whisp_sandbox::{NetworkOptions, Payload, Sandbox, SandboxConfig, SandboxHost, SandboxSpec};
 
 pub const PYTHON: &str = "/usr/bin/python3";
 
@@ -200,7 +200,7 @@ pub async fn start(
     sandbox: &mut Sandbox,
     argv: Vec<String>,
     env: &[(&str, &str)],
-) -> Result<Running, node::containers::backend::sandbox::SandboxError> {
+) -> Result<Running, whisp_sandbox::SandboxError> {
     let (stdout, theirs) = pipe();
     let (connection, launcher) = UnixStream::pair().unwrap();
     let payload = Payload {

@@ -9,9 +9,9 @@ use std::{
     time::Duration,
 };
 
-use node::containers::backend::sandbox::{NetworkOptions, SandboxConfig, SandboxHost};
 use protocol::ByteSize;
 use serde_json::{Value, json};
+use whisp_sandbox::{NetworkOptions, SandboxConfig, SandboxHost};
 
 use super::{
     dns::{NameServer, look_up},

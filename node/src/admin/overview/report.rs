@@ -8,9 +8,9 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
+use whisp_admin_api::{ActionReport, PoolReport};
 use whisp_base::task;
 use whisp_cluster::raft::GroupReport;
-use whisp_containers::report::{ActionReport, PoolReport};
 use whisp_invoke::Invoker;
 use whisp_transport::peers::PeerError;
 

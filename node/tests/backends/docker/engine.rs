@@ -12,11 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{
-    containers::backend::{CreateError, docker::DockerBackend},
+use serde_json::{Value, json};
+use whisp_containers::{
+    backend::{CreateError, docker::DockerBackend},
     runtime::InitVerdict,
 };
-use serde_json::{Value, json};
 use whisp_testkit::images::{Engine, Image, SOCKET};
 
 use super::{Fixture, config, eventually, label, reconnect};

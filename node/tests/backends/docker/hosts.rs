@@ -7,8 +7,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use node::containers::backend::docker::{DockerBackend, StartError};
 use serde_json::{Value, json};
+use whisp_containers::backend::docker::{DockerBackend, StartError};
 
 use super::{config, label};
 

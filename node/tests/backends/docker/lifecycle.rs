@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
-use node::{
-    clock,
-    containers::backend::{Backend, CreateError, docker::DockerBackend, has_ended},
+use serde_json::{Value, json};
+use whisp_base::clock;
+use whisp_containers::{
+    backend::{Backend, CreateError, docker::DockerBackend, has_ended},
     runtime::InitVerdict,
 };
-use serde_json::{Value, json};
 use whisp_testkit::images::{Engine, FOLDER, Image};
 
 use super::{Fixture, config, eventually, is_labelled, label, spec};

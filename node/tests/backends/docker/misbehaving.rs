@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use node::{
-    containers::backend::{LogRequest, Loss, has_ended},
-    runtime::{Endpoint, InitVerdict},
-};
 use protocol::{ActivationStatus, ByteSize};
 use serde_json::{Value, json};
+use whisp_containers::{
+    backend::{LogRequest, Loss, has_ended},
+    runtime::{Endpoint, InitVerdict},
+};
 use whisp_testkit::images::{Engine, Image};
 
 use super::{Fixture, error, lines};

@@ -9,9 +9,9 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use node::containers::backend::{CreateError, docker::DockerBackend};
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use whisp_containers::backend::{CreateError, docker::DockerBackend};
 use whisp_testkit::images::{Engine, Image, program_files};
 
 use super::{Fixture, config, contract_server};

@@ -1,8 +1,8 @@
 //! Uploaded images in the engine.
 
-use node::containers::backend::CreateError;
 use protocol::messages;
 use serde_json::Value;
+use whisp_containers::backend::CreateError;
 use whisp_testkit::{
     images::{Engine, Image},
     oci,

@@ -2,12 +2,12 @@
 
 use std::{fs, path::Path};
 
-use node::{
-    containers::backend::process::ProcessOptions,
-    runtime::{AnswerLimits, Endpoint, Observed},
-};
 use protocol::ByteSize;
 use serde_json::json;
+use whisp_containers::{
+    backend::process::ProcessOptions,
+    runtime::{AnswerLimits, Endpoint, Observed},
+};
 
 use super::{Action, Runtime, TIMEOUT, run};
 use crate::support::Fixture;

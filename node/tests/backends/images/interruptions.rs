@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::containers::backend::process::images::ImageName;
+use whisp_containers::backend::process::images::ImageName;
 use whisp_testkit::registry::Registry;
 
 use super::{Fixture, pulls::filler};

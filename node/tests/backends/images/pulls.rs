@@ -1,11 +1,11 @@
 //! The pull policy, verification, credentials and the cache.
 
-use node::containers::backend::{
+use prometheus_client::registry::Registry as Metrics;
+use protocol::ByteSize;
+use whisp_containers::backend::{
     Backend, CreateError,
     process::images::{ImageError, ImageName},
 };
-use prometheus_client::registry::Registry as Metrics;
-use protocol::ByteSize;
 use whisp_testkit::{
     oci::{Image, Layer},
     registry::Registry,

@@ -1,7 +1,7 @@
 //! What a container sees of its image.
 
-use node::containers::backend::Backend;
 use serde_json::json;
+use whisp_containers::backend::Backend;
 use whisp_testkit::{
     oci::{Image, Layer},
     registry::Registry,

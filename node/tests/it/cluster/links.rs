@@ -7,11 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{
-    auth::NewUser,
-    cluster::raft::{Freshness, Groups},
-};
 use raft_store::Timers;
+use whisp_cluster::raft::{Freshness, Groups};
+use whisp_entities::auth::NewUser;
 
 use crate::TestNode;
 

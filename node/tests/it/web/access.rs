@@ -1,7 +1,7 @@
 //! Which web requests reach an action, and who is charged for them.
 
-use node::auth::LimitsUpdate;
 use serde_json::{Value, json};
+use whisp_entities::auth::LimitsUpdate;
 
 use super::{JSON_TYPE, MISSING, Site, activation_id, entries, has_cors, returns};
 use crate::{client::Answer, node, set_limits, user};
