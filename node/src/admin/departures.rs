@@ -42,7 +42,7 @@ pub(super) async fn block(admin: Data<AdminState>, request: Json<BlockUser>) -> 
 
 fn check<'a>(admin: &'a AdminState, subject: &'a str, departure: Departure) -> DepartureCheck<'a> {
     let (groups, invoker) = (&admin.nodes.groups, &admin.nodes.invoker);
-    DepartureCheck { subject, departure, users: &admin.users, groups, invoker, feeds: admin.feeds.as_ref() }
+    DepartureCheck { subject, departure, users: &admin.users, groups, invoker, feeds: &admin.feeds }
 }
 
 fn report(subject: &str, warnings: Vec<String>) -> Json<Departed> {

@@ -105,12 +105,11 @@ pub(crate) struct AdminState {
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
     pub dashboard_url: Option<String>,
-    /// This and the following are `None` in a program that serves only administration.
-    pub apps: Option<whisp_invoke::apps::Apps>,
-    pub notifier: Option<crate::notifications::Notifier>,
-    pub gateway: Option<whisp_gateway::Gateway>,
-    pub feeds: Option<whisp_feeds::Feeds>,
-    pub disk_meter: Option<crate::disk_meter::DiskMeter>,
+    pub apps: whisp_invoke::apps::Apps,
+    pub notifier: crate::notifications::Notifier,
+    pub gateway: whisp_gateway::Gateway,
+    pub feeds: whisp_feeds::Feeds,
+    pub disk_meter: crate::disk_meter::DiskMeter,
 }
 
 impl AdminState {
@@ -229,10 +228,8 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
     let (upgrade, examined) = tokio::join!(upgrade::progress::collect(&admin.nodes), admin.diagnosis.examine());
     let (problems, tolerance) = examined?;
     let token_warning = cluster_token::warning(&admin)?;
-    let disk_usage = match admin.disk_meter.clone() {
-        Some(meter) => task::blocking(move || meter.measure()).await.ok(),
-        None => None,
-    };
+    let meter = admin.disk_meter.clone();
+    let disk_usage = task::blocking(move || meter.measure()).await.ok();
     Ok(Json(FullStatus {
         status,
         problems: Some(problems),

@@ -9,8 +9,8 @@
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use whisp_admin_api::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget};
 
-use super::{AdminState, Answer, error::AdminError};
-use crate::notifications::{Notifier, operators};
+use super::{AdminState, Answer};
+use crate::notifications::operators;
 
 pub(super) fn routes(config: &mut ServiceConfig) {
     config
@@ -21,21 +21,17 @@ pub(super) fn routes(config: &mut ServiceConfig) {
 }
 
 async fn list(admin: Data<AdminState>) -> Answer<Vec<NotificationTarget>> {
-    Ok(Json(notifier(&admin)?.list(&operators()).await?))
+    Ok(Json(admin.notifier.list(&operators()).await?))
 }
 
 async fn add(admin: Data<AdminState>, request: Json<NewNotificationTarget>) -> Answer<NotificationTarget> {
-    Ok(Json(notifier(&admin)?.add(&operators(), request.into_inner()).await?))
+    Ok(Json(admin.notifier.add(&operators(), request.into_inner()).await?))
 }
 
 async fn test(admin: Data<AdminState>, request: Json<WhichNotificationTarget>) -> Answer<NotificationTarget> {
-    Ok(Json(notifier(&admin)?.test(&operators(), &request.name).await?))
+    Ok(Json(admin.notifier.test(&operators(), &request.name).await?))
 }
 
 async fn remove(admin: Data<AdminState>, request: Json<WhichNotificationTarget>) -> Answer<NotificationTarget> {
-    Ok(Json(notifier(&admin)?.remove(&operators(), &request.name).await?))
-}
-
-fn notifier(admin: &AdminState) -> Result<&Notifier, AdminError> {
-    admin.notifier.as_ref().ok_or_else(|| AdminError::refused("this program sends no notifications".to_owned()))
+    Ok(Json(admin.notifier.remove(&operators(), &request.name).await?))
 }

@@ -108,10 +108,8 @@ async fn plan(admin: &AdminState) -> Result<FinalizePlan, UpgradeError> {
         capped_actions = list_actions(groups, |action| action.limits.instances.is_some_and(|cap| cap > 0)).await?;
         tagged_actions = list_actions(groups, whisp_entities::requirements::names_tags).await?;
     }
-    let closed_addresses = match admin.gateway.clone().filter(|_| level < closed::LEVEL) {
-        Some(gateway) => list_addresses(gateway).await?,
-        None => AffectedActions::default(),
-    };
+    let closed_addresses =
+        if level < closed::LEVEL { list_addresses(admin.gateway.clone()).await? } else { AffectedActions::default() };
     let target_level = FeatureLevel::NEWEST;
     Ok(FinalizePlan { level, target_level, public_actions, capped_actions, tagged_actions, closed_addresses })
 }

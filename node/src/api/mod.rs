@@ -238,11 +238,11 @@ async fn caught_up(state: &ApiState) -> Result<(), ApiError> {
 
 /// Paths outside the API. They need no credentials.
 fn describe_node(route: NodeRoute, request: &HttpRequest, state: &ApiState) -> Result<HttpResponse, ApiError> {
-    let admit_monitor = || state.services.as_ref().map_or(Ok(()), |services| services.monitors.admit(request));
+    let admit_monitor = || state.services.monitors.admit(request);
     let health = match route {
         NodeRoute::GetRoot => return Ok(info::root(state)),
         NodeRoute::GetApiDocs => return Ok(info::api_docs()),
-        NodeRoute::ScrapeMetrics if state.services.as_ref().is_none_or(|services| services.serves_metrics) => {
+        NodeRoute::ScrapeMetrics if state.services.serves_metrics => {
             return admit_monitor().and_then(|()| exposition::get(request, &state.registry));
         }
         NodeRoute::ScrapeMetrics => return Err(ApiError::no_route()),

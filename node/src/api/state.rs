@@ -7,7 +7,7 @@ use whisp_cluster::raft::Groups;
 use whisp_entities::{Entities, auth::Authenticator};
 use whisp_invoke::{Invoker, activations::query::Activations};
 
-use super::{HttpMetrics, Serving, request::error::ApiError};
+use super::{HttpMetrics, Serving};
 
 /// State shared by the API's handlers. A new part belongs in [`Services`].
 pub(crate) struct ApiState {
@@ -21,11 +21,10 @@ pub(crate) struct ApiState {
     pub groups: Groups,
     /// How long known actions can still be invoked while the cluster has no leader.
     pub isolated_serving: Duration,
-    /// `None` only in a program that serves the API without a [`Node`](crate::node::Node).
-    pub services: Option<Services>,
+    pub services: Services,
 }
 
-/// The parts that only a complete node has.
+/// The parts that single features need.
 pub(crate) struct Services {
     pub activation_stats: super::ActivationStats,
     pub admin: crate::admin::remote::Remote,
@@ -55,16 +54,8 @@ pub(crate) struct Services {
 }
 
 impl ApiState {
-    /// # Errors
-    /// 404 if the API is served without a node.
-    pub(super) fn services(&self) -> Result<&Services, ApiError> {
-        self.services.as_ref().ok_or_else(ApiError::no_route)
-    }
-
     /// Prepares this node for the first call of `action`, which it has just stored.
     pub(super) async fn prefetch(&self, action: &protocol::entity::Action) {
-        if let Some(services) = &self.services {
-            services.prefetcher.after_put(action).await;
-        }
+        self.services.prefetcher.after_put(action).await;
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct DepartureCheck<'a> {
     pub users: &'a Users,
     pub groups: &'a Groups,
     pub invoker: &'a Invoker,
-    pub feeds: Option<&'a Feeds>,
+    pub feeds: &'a Feeds,
 }
 
 impl DepartureCheck<'_> {
@@ -89,14 +89,14 @@ impl DepartureCheck<'_> {
 
     /// A blocked user's feeds keep their positions.
     async fn of_feeds(&self, namespace: &EntityName) -> Result<Vec<Dependent>, EntityError> {
-        let (Some(feeds), Departure::Delete) = (self.feeds, self.departure) else { return Ok(Vec::new()) };
+        let Departure::Delete = self.departure else { return Ok(Vec::new()) };
         let (groups, namespace, subject) = (self.groups.clone(), namespace.clone(), self.subject.to_owned());
         let stopped = task::blocking(move || StoppedFeeds::by(Departure::Delete, &subject, &namespace, &groups)).await;
         let stopped = stopped.map_err(|error| EntityError::Unavailable(error.to_string()))??;
         let mut found = Vec::new();
         for name in &stopped.deleted {
             if let Ok(trigger) = FullyQualifiedName::parse(name) {
-                found.extend(of_feed(feeds, &trigger, Effect::Delete).await?);
+                found.extend(of_feed(self.feeds, &trigger, Effect::Delete).await?);
             }
         }
         Ok(found)

@@ -50,11 +50,11 @@ pub(super) fn start(
         usage: features.usage.clone(),
         dashboard_url: dashboard.map(|dashboard| dashboard.url(tls_source.as_ref())),
         tls: tls_source,
-        apps: Some(features.apps.apps.clone()),
-        notifier: Some(features.notifier.clone()),
-        gateway: Some(features.gateway.clone()),
-        feeds: Some(features.feeds.clone()),
-        disk_meter: Some(features.disk_meter.clone()),
+        apps: features.apps.apps.clone(),
+        notifier: features.notifier.clone(),
+        gateway: features.gateway.clone(),
+        feeds: features.feeds.clone(),
+        disk_meter: features.disk_meter.clone(),
     };
     admin::purge::start(&admin, work);
     Reporter::new(&admin).serve_peers(work);

@@ -110,7 +110,7 @@ pub(super) fn start(
         serving: serving.clone(),
         groups: cluster.groups.clone(),
         isolated_serving: config.cluster.isolated_serving,
-        services: Some(services),
+        services,
     };
     api::start_server(&config.http, &config.proxy, state, sockets.plain, sockets.tls, sockets.dashboard)
         .map_err(NodeError::io("cannot serve the API"))

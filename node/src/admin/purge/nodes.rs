@@ -67,17 +67,13 @@ fn here(admin: AdminState, PurgeNode(namespace, step): PurgeNode) -> BoxFuture<'
             Step::Flush => flush(&admin, &namespace).await?,
             Step::Remove => remove(&admin, namespace.clone()).await?,
         }
-        let statistics = admin.apps.as_ref().map_or(0, |apps| apps.count_stats(&namespace));
+        let statistics = admin.apps.count_stats(&namespace);
         Ok(Counts { logs: admin.nodes.invoker.count_app_logs(&namespace), statistics })
     })
 }
 
 async fn flush(admin: &AdminState, namespace: &EntityName) -> Result<(), String> {
-    let api_calls = async {
-        if let Some(gateway) = &admin.gateway {
-            gateway.recorder().flushed(namespace).await;
-        }
-    };
+    let api_calls = admin.gateway.recorder().flushed(namespace);
     match tokio::time::timeout(FLUSH_TIMEOUT, join(admin.nodes.invoker.flush_activity(namespace), api_calls)).await {
         Ok((outcome, ())) => outcome.map_err(|error| error.to_string()),
         Err(_) => Err("it has records or usage that wait for disk space or a leader".to_owned()),
@@ -95,9 +91,7 @@ async fn remove(admin: &AdminState, namespace: EntityName) -> Result<(), String>
 
 /// Deletes the statistics of apps and the metric series of functions.
 pub(super) fn delete_statistics(admin: &AdminState, namespace: &EntityName) {
-    if let Some(apps) = &admin.apps {
-        apps.purge_stats(namespace);
-    }
+    admin.apps.purge_stats(namespace);
     NodePurges(&admin.nodes.invoker).delete_series(namespace);
 }
 

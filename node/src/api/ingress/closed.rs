@@ -13,7 +13,7 @@ const CLOSED: &str = "This address is closed, because an API requires a key or t
 /// # Errors
 /// 403 if it is closed.
 pub(super) fn check(state: &ApiState, name: &FullyQualifiedName, home: &FullyQualifiedName) -> Result<(), ApiError> {
-    match state.services.as_ref().and_then(|services| services.gateway.closing_api(name, home)) {
+    match state.services.gateway.closing_api(name, home) {
         Some(_) => Err(ApiError::new(ErrorCode::Forbidden, CLOSED)),
         None => Ok(()),
     }

@@ -76,7 +76,7 @@ async fn deliver(
     state.groups.fresh(state.isolated_serving).await?;
 
     // Every miss gets the same 404, before the body is read, so that it reveals nothing about a namespace.
-    let (services, trigger) = state.services.as_ref().zip(trigger).ok_or_else(ApiError::missing)?;
+    let (services, trigger) = (&state.services, trigger.ok_or_else(ApiError::missing)?);
     let feed = services.feeds.feed(&trigger).await.map_err(push_error)?.ok_or_else(ApiError::missing)?;
     let endpoint = Endpoint::of(&feed.feed().config).filter(|endpoint| endpoint.has_token(token));
     let endpoint = endpoint.ok_or_else(ApiError::missing)?;

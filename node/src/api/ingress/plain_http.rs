@@ -51,7 +51,7 @@ impl PlainHttp {
 
 /// Whether the node must take no credential from `request`.
 pub(in crate::api) fn is_exposed(request: &HttpRequest, state: &ApiState) -> bool {
-    let rule = state.services.as_ref().and_then(|services| services.plain_http.as_ref());
+    let rule = state.services.plain_http.as_ref();
     rule.is_some_and(|rule| rule.is_exposed(request, &ClientConnection::of(request)))
 }
 

@@ -57,7 +57,7 @@ pub fn image_support(call: &Call) -> ImageSupport {
     if let Err(error) = images::check_level(entities) {
         return unavailable(error.text().to_string());
     }
-    if call.state.services().is_ok_and(|services| !services.builds.takes_images) {
+    if !call.state.services.builds.takes_images {
         return unavailable(NEEDS_SANDBOX.to_owned());
     }
     ImageSupport { available: true, reason: None, architectures: Some(images::architectures(entities)) }

@@ -107,7 +107,7 @@ impl Delay {
     ) -> Result<Bound, ApiError> {
         // While clocks are disputed, a delay counts from the latest one, so that the call starts early by none.
         let now_ms: u64 = if matches!(self, Self::After(_)) { clock::latest_ms() } else { clock::unix_ms() };
-        let (calls, quota) = (DelayedCalls(&call.state.invoker), &call.state.services()?.delay_quota);
+        let (calls, quota) = (DelayedCalls(&call.state.invoker), &call.state.services.delay_quota);
         let outcome = calls.accept(invocation, self.due_ms(now_ms), keyed.map(KeyedRequest::claim), quota).await;
         match (keyed, outcome) {
             (Some(keyed), outcome) => keyed.accepted(outcome),

@@ -94,7 +94,7 @@ impl<'a> KeyedRequest<'a> {
     ) -> Result<Option<Self>, ApiError> {
         let Some(key) = parse(call.headers())? else { return Ok(None) };
         call.state.groups.require(Feature::IdempotencyKeys)?;
-        let service = &call.state.services()?.idempotency;
+        let service = &call.state.services.idempotency;
         let version = call.query.get("version").unwrap_or_default();
         let payload = protocol::json::compact(payload);
         let mut request: Vec<&str> = vec![version, &payload];
@@ -174,7 +174,7 @@ pub(crate) fn result_claim(call: &Call, wait: Duration) -> Result<KeyClaim, ApiE
         fingerprint: Fingerprint(0),
         // The wait begins after the commit.
         ttl_ms: (PROPOSE_TIMEOUT + wait).as_millis() as u64,
-        max_keys: call.state.services()?.idempotency.limits.max_keys,
+        max_keys: call.state.services.idempotency.limits.max_keys,
     })
 }
 

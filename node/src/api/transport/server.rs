@@ -76,9 +76,7 @@ pub(crate) fn start_server(
         keep_alive: config.keep_alive,
         closing: closing.clone(),
     };
-    if plain.state.services.is_some() {
-        actix_web::rt::spawn(relay::serve(plain.state.groups.clone(), plain.clone().into_routes()));
-    }
+    actix_web::rt::spawn(relay::serve(plain.state.groups.clone(), plain.clone().into_routes()));
     let mut server = ServerBuilder::new()
         .workers(config.workers)
         .max_concurrent_connections(connections_per_worker(config, descriptors()))

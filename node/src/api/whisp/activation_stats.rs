@@ -79,7 +79,7 @@ impl ActivationStats {
 /// once · 503.
 pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let service = &call.state.services()?.activation_stats;
+    let service = &call.state.services.activation_stats;
     let has_counts = call.state.groups.has_level(LEVEL);
     let StatsRequest { range, query, max_actions } = StatsRequest::parse(call, has_counts)?;
     let periods = range.counted_periods(call.received_ms).filter(|_| has_counts);
@@ -120,7 +120,7 @@ fn describe_refusals(mut rows: Vec<(Arc<str>, Refusals)>, limit: usize) -> Vec<R
 /// `GET …/metrics?format=`: 200 · 400, also until finalize · 403 not the caller's · 429 too many at once · 503.
 pub(crate) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let service = &call.state.services()?.activation_stats;
+    let service = &call.state.services.activation_stats;
     let format = exposition::format(call.request())?;
     call.state.groups.require_level(LEVEL, "The metrics of functions need")?;
     service.counts.flush_cluster(&namespace).await;

@@ -163,8 +163,6 @@ pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<Http
         Cancellation::NotFound => ("not_found", Err(ApiError::missing())),
         Cancellation::Unreachable => ("not_found", Err(ApiError::unavailable(UNREACHABLE))),
     };
-    if let Some(services) = &call.state.services {
-        services.cancellations.counter(outcome).inc();
-    }
+    call.state.services.cancellations.counter(outcome).inc();
     response
 }

@@ -51,7 +51,7 @@ pub struct KeyCall<'a> {
 
 impl<'a> KeyCall<'a> {
     pub fn new(call: &'a Call, namespace: &EntityName) -> Result<Self, ApiError> {
-        let gateway = &call.state.services()?.gateway;
+        let gateway = &call.state.services.gateway;
         call.must_own(namespace, namespace)?;
         call.state.groups.require(Feature::Apis)?;
         Ok(Self { call, gateway })

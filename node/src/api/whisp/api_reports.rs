@@ -34,7 +34,7 @@ const MAX_LOG_LIMIT: u32 = 1000;
 /// 200 the APIs as they are served, without secrets, and the actions that they close · 403.
 pub async fn apis(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let gateway = &call.state.services()?.gateway;
+    let gateway = &call.state.services.gateway;
     let (origin, domains) = (origin(call.request(), gateway), gateway.api_domains(&namespace));
     let operation = |operation: &Operation| {
         json!({
@@ -143,7 +143,7 @@ fn parsed<T: FromStr>(call: &Call, name: &str, expected: &str) -> Result<Option<
 
 /// A base path also selects an API that has been deleted since.
 fn filter(call: &Call, namespace: &EntityName) -> Result<SeriesFilter, ApiError> {
-    let gateway = &call.state.services()?.gateway;
+    let gateway = &call.state.services.gateway;
     let base_path = |api: &str| match gateway.api(namespace, api) {
         Some(api) => Ok(api.definition.base_path.to_string()),
         None if api.starts_with('/') => Ok(api.to_owned()),

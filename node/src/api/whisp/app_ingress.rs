@@ -25,7 +25,7 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 
 fn show(call: &Call, name: &FullyQualifiedName, ingress: Ingress) -> Result<HttpResponse, ApiError> {
     let warnings = match ingress.access {
-        AppAccess::Team => sign_in_obstacles(call.state.services()?, name),
+        AppAccess::Team => sign_in_obstacles(&call.state.services, name),
         AppAccess::Public | AppAccess::Private => Vec::new(),
     };
     Ok(respond::ok(&IngressReport { settings: ingress, warnings }))

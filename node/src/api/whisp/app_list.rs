@@ -60,7 +60,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
 pub async fn stats(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
     current_app(call, &name).await?;
-    Ok(respond::ok(&call.state.services()?.apps.apps.stats(&name).await))
+    Ok(respond::ok(&call.state.services.apps.apps.stats(&name).await))
 }
 
 pub(crate) async fn current_app(call: &Call, name: &FullyQualifiedName) -> Result<Arc<ResolvedAction>, ApiError> {
@@ -96,7 +96,7 @@ async fn complete(
     if !call.query.boolean("status", false)? {
         return Ok(apps);
     }
-    let statuses = call.state.services()?.apps.apps.statuses(namespace, &names);
+    let statuses = call.state.services.apps.apps.statuses(namespace, &names);
     let tasks = tokio::time::timeout(TASKS_TIMEOUT, call.state.invoker.tasks(namespace, None, None, MAX_TASKS));
     // Boxed to keep them out of every request's future.
     let (statuses, tasks) = Box::pin(join(statuses, tasks)).await;
@@ -117,7 +117,7 @@ struct Hosts<'a> {
 
 impl<'a> Hosts<'a> {
     fn of(call: &'a Call) -> Result<Self, ApiError> {
-        let gateway = &call.state.services()?.gateway;
+        let gateway = &call.state.services.gateway;
         let mut bound = gateway.hosts(&call.caller.namespace);
         // Domains come first: an app that has one is known by it.
         bound.sort_by_key(|(host, _)| !host.contains('.'));

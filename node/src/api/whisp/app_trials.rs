@@ -19,6 +19,6 @@ pub async fn post(call: &Call, namespace: EntityName, body: &mut Body) -> Result
         serde_json::from_str(body.text()?).map_err(|_| ApiError::malformed(EXPECTED))?;
     let package = package.map(|it| Parameters::from_json(&it.parameters).map(|parameters| (it.name, parameters)));
     let variables = ProposedVariables::new(secrets, package.transpose().map_err(|_| ApiError::malformed(EXPECTED))?)?;
-    let apps = call.state.services()?.apps.apps.trials().check_variables(namespace, &except, &variables).await?;
+    let apps = call.state.services.apps.apps.trials().check_variables(namespace, &except, &variables).await?;
     Ok(respond::ok(&AppTrials { apps }))
 }

@@ -79,7 +79,7 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
         plans: true,
         programs: true,
         toolchains: call.state.groups.has_level(FeatureLevel::V4),
-        checks: call.state.services().is_ok_and(|services| !services.builds.is_simulated),
+        checks: !call.state.services.builds.is_simulated,
         ..BuildSupport::default()
     };
     match builder(call) {
@@ -98,7 +98,7 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
 }
 
 pub(crate) fn max_code_size(call: &Call) -> ByteSize {
-    call.state.services().map_or(BuildOptions::default().max_code_size, |services| services.builds.max_code_size)
+    call.state.services.builds.max_code_size
 }
 
 pub(crate) fn can_build(call: &Call, kind: &str) -> bool {
@@ -172,7 +172,7 @@ impl Build {
         scope: BuildScope,
         delivery: Delivery,
     ) -> Result<Self, ApiError> {
-        let (builder, builds) = (Arc::clone(builder(call)?), &call.state.services()?.builds);
+        let (builder, builds) = (Arc::clone(builder(call)?), &call.state.services.builds);
         let cache_use = if call.query.boolean("noCache", false)? { CacheUse::Replace } else { CacheUse::Reuse };
         let name = candidate.name.clone();
         let mut pending = call.state.entities.check_build(candidate, put, scope, delivery, builds.key.clone()).await?;
@@ -290,7 +290,7 @@ pub async fn admit_read(call: &Call, size: u64) -> Option<FairPermit<'static>> {
 
 fn builder(call: &Call) -> Result<&Arc<Builder>, ApiError> {
     call.state.entities.check_build_level()?;
-    let builder = call.state.services()?.builds.builder.as_ref();
+    let builder = call.state.services.builds.builder.as_ref();
     builder.map_err(|reason| {
         ApiError::bad_request(format!("This node cannot build because {reason}. Upload code that is already built."))
     })

@@ -104,7 +104,7 @@ impl Check {
     ) -> Result<HttpResponse, ApiError> {
         let build = Build::enqueue(call, self.candidate.clone(), put, scope, Delivery::Direct).await?;
         drop(body);
-        let (checked, transaction) = (call.state.services()?.builds.checked.clone(), call.transaction.clone());
+        let (checked, transaction) = (call.state.services.builds.checked.clone(), call.transaction.clone());
         let run = move |listener: Listener| async move {
             let built = match build.run(&listener).await {
                 Ok(built) => built,

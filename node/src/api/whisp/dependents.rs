@@ -24,7 +24,7 @@ pub async fn post(call: &Call, namespace: EntityName, body: &mut Body) -> Result
     if query.changes.iter().any(|change| matches!(change.kind, Kind::Api | Kind::User | Kind::Unknown)) {
         return Err(ApiError::malformed("a kind must be action, package, trigger, rule or secret"));
     }
-    let (state, services) = (&call.state, call.state.services()?);
+    let (state, services) = (&call.state, &call.state.services);
     let check = ChangeCheck {
         namespace: &namespace,
         groups: &state.groups,

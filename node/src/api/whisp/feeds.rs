@@ -12,7 +12,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     if paging.count {
         return Err(ApiError::query("count", "feeds cannot be counted"));
     }
-    let feeds = &call.state.services()?.feeds;
+    let feeds = &call.state.services.feeds;
     let page = match call.query.get("name") {
         Some(trigger) => feeds.find(&namespace, trigger).await.map(Vec::from_iter),
         None => feeds.list(&namespace, paging.skip, paging.limit).await,

@@ -14,14 +14,14 @@ const MAX_BODY: ByteSize = ByteSize::kib(4);
 /// `GET`: 200. Every route answers 403 for another namespace and 503 without a leader.
 pub fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let gateway = &call.state.services()?.gateway;
+    let gateway = &call.state.services.gateway;
     let hosts = gateway.hosts(&namespace);
     Ok(respond::ok(&hosts.iter().map(|(host, action)| listed(call, gateway, host, action)).collect::<Vec<_>>()))
 }
 
 fn gateway_for<'a>(call: &'a Call, namespace: &EntityName, host: &str) -> Result<&'a Gateway, ApiError> {
     call.must_own(namespace, format_args!("{namespace}/{host}"))?;
-    Ok(&call.state.services()?.gateway)
+    Ok(&call.state.services.gateway)
 }
 
 /// `GET /{host}`: 200 the namespace has it or could claim it · 400 and 409 as for `PUT`.
@@ -84,7 +84,7 @@ pub(crate) fn short_name(action: &FullyQualifiedName) -> String {
 
 /// [`shown`], with the state of the host's certificate.
 fn listed(call: &Call, gateway: &Gateway, host: &str, action: &FullyQualifiedName) -> HostClaim {
-    let certificates = call.state.services.as_ref().and_then(|services| services.certificates.as_ref());
+    let certificates = call.state.services.certificates.as_ref();
     let certificate = certificates.and_then(|it| it.of_host(&gateway.host_names().full_name(host)));
     HostClaim { certificate, ..shown(call, gateway, host, action) }
 }

@@ -77,7 +77,7 @@ pub async fn remove_target(call: &Call, namespace: EntityName) -> Result<HttpRes
 /// Every route of the targets answers 403 for another namespace, and 503.
 fn notifier<'a>(call: &'a Call, namespace: &EntityName) -> Result<&'a Notifier, ApiError> {
     call.must_own(namespace, namespace)?;
-    Ok(&call.state.services()?.notifier)
+    Ok(&call.state.services.notifier)
 }
 
 fn name(call: &Call) -> Result<&str, ApiError> {

@@ -61,7 +61,7 @@ pub(crate) async fn answer(
     let path: Vec<&str> = path.iter().map(AsRef::as_ref).collect();
     let mut path = &path[..];
     if let ["from", id, rest @ ..] = path {
-        (container, path) = (container.or(call.state.services()?.grants.find(id)), rest);
+        (container, path) = (container.or(call.state.services.grants.find(id)), rest);
     }
     let depth = container.map_or(0, |container| container.depth()).max(Lineage::decode(&transaction.0).watch_depth());
     match path {
@@ -92,7 +92,7 @@ async fn route(
         StateRoute::find(call.method().as_str(), path).ok_or_else(ApiError::no_route)?;
     roles::require_for(&call.access, route)?;
     call.state.groups.require_level(FeatureLevel::V3, "State needs")?;
-    let kv = &call.state.services()?.kv;
+    let kv = &call.state.services.kv;
     match route {
         StateRoute::GetSize => size(call, kv).await,
         StateRoute::DeleteMatching => delete_matching(call, kv, depth).await,

@@ -199,7 +199,7 @@ impl Lookup<'_> {
         let records = self.call.state.activations.summaries(self.namespace, which, 0, MAX_REQUESTS).await?;
         let newest: Option<ActivationId> = match records.first() {
             Some(record) => Some(record.activation_id),
-            None => self.call.state.services()?.unanswered_requests.find(self.namespace, id).await,
+            None => self.call.state.services.unanswered_requests.find(self.namespace, id).await,
         };
         let Some(newest) = newest else { return Ok(None) };
         let Some(found) = self.job(newest).await? else { return Ok(None) };

@@ -55,7 +55,7 @@ impl<'a> MapCall<'a> {
     pub fn new(call: &'a Call, namespace: &'a EntityName) -> Result<Self, ApiError> {
         call.must_own(namespace, namespace)?;
         call.state.groups.require_level(FeatureLevel::V5, "Maps need")?;
-        Ok(Self { call, maps: &call.state.services()?.maps, namespace })
+        Ok(Self { call, maps: &call.state.services.maps, namespace })
     }
 
     /// `?limit=&before=`: 200, the newest first.

@@ -26,7 +26,7 @@ use crate::{
 pub(crate) fn route<'a>(request: &'a HttpRequest, state: &'a ApiState) -> Option<(&'a str, &'a Remote)> {
     let route =
         request.uri().path_and_query()?.as_str().strip_prefix(REMOTE_PREFIX).filter(|rest| rest.starts_with('/'))?;
-    Some((route, &state.services.as_ref()?.admin))
+    Some((route, &state.services.admin))
 }
 
 /// The route's response · 401 no valid token · 403 insecure transport · 429 too many invalid tokens · 503 no quorum.

@@ -102,7 +102,7 @@ fn accepted(rollout: &Rollout) -> HttpResponse {
 /// 503 it could not be tried, and its canary was aborted.
 pub async fn probe_current(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
-    let (entities, service) = (&call.state.entities, &call.state.services()?.apps);
+    let (entities, service) = (&call.state.entities, &call.state.services.apps);
     let current = crate::api::whisp::app_list::current_app(call, &name).await?;
     let (revision, version) = (current.revision, current.action.version);
     let wanted = pinned_version(call)?.ok_or_else(|| ApiError::query("version", "it is required"))?;

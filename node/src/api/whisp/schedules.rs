@@ -18,7 +18,7 @@ const MAX_BODY: ByteSize = ByteSize(64 << 10);
 /// `GET`: 200. Every route of an app answers 403 for another namespace, and 404 without the app.
 pub async fn list(call: &Call, app: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.must_own(&app.path.namespace, &app)?;
-    let schedules = call.state.services()?.feeds.app_schedules(&app).await?;
+    let schedules = call.state.services.feeds.app_schedules(&app).await?;
     let listed = try_join_all(schedules.into_iter().map(|status| with_last_run(call, &app, status))).await?;
     Ok(respond::ok(&listed))
 }
@@ -29,14 +29,14 @@ pub async fn put(call: &Call, app: FullyQualifiedName, body: &mut Body) -> Resul
     let body = body.json(&app.path.namespace, MAX_BODY).await?;
     let settings = serde_json::from_str(body.text()?).map_err(ApiError::malformed)?;
     let schedule = AppSchedule { name: name(call)?.to_owned(), settings };
-    let put = call.state.services()?.feeds.put_app_schedule(&app, schedule, &call.caller.subject);
+    let put = call.state.services.feeds.put_app_schedule(&app, schedule, &call.caller.subject);
     Ok(respond::ok(&acting(Some(actor(call, &app)?), put).await?))
 }
 
 /// `DELETE ?name=`: 200 · 404.
 pub async fn delete(call: &Call, app: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.must_own(&app.path.namespace, &app)?;
-    let delete = call.state.services()?.feeds.delete_app_schedule(&app, name(call)?);
+    let delete = call.state.services.feeds.delete_app_schedule(&app, name(call)?);
     Ok(respond::ok(&acting(Some(actor(call, &app)?), delete).await?))
 }
 

@@ -32,9 +32,8 @@ pub async fn put(call: &Call, namespace: EntityName, name: &str, body: &mut Body
 
 /// An app that cannot be tried, as on a full cluster, is no obstacle: a leaked value must be replaceable then too.
 async fn check_apps_start(call: &Call, namespace: &EntityName, name: &str, value: &str) -> Result<(), ApiError> {
-    let Ok(services) = call.state.services() else { return Ok(()) };
     let variables = ProposedVariables::new([(name.to_owned(), value.to_owned())].into(), None)?;
-    let apps = services.apps.apps.trials().check_variables(namespace.clone(), &[], &variables).await?;
+    let apps = call.state.services.apps.apps.trials().check_variables(namespace.clone(), &[], &variables).await?;
     let Some(app) = apps.into_iter().find(|app| app.outcome == TrialOutcome::Failed) else { return Ok(()) };
     let text = format!(
         "The app {} does not start with the new value, so the secret was not changed; force=true stores it anyway. {}",

@@ -46,7 +46,7 @@ pub(crate) async fn route(
     state: &ApiState,
     now_ms: u64,
 ) -> Result<HttpResponse, ApiError> {
-    let sso = &state.services()?.sso;
+    let sso = &state.services.sso;
     let route = SignInRoute::find(request.method().as_str(), &[path]).ok_or_else(ApiError::no_route)?.0;
     if request.method() == Method::POST && route != SignInRoute::SignOut {
         sso.admit(client_address(request), now_ms)?;

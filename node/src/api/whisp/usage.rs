@@ -9,7 +9,7 @@ use crate::api::request::{error::ApiError, extract::Call, respond};
 /// 200 as JSON or, with `format=csv`, as CSV · 400 · 403 not the caller's · 503.
 pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let services = call.state.services()?;
+    let services = &call.state.services;
     let as_csv = match call.query.get("format") {
         None | Some("json") => false,
         Some("csv") => true,

@@ -117,8 +117,8 @@ pub(super) fn withholds_authorization(incoming: &Incoming<'_>) -> bool {
     }
     // By its public part, which is the same in the token for state.
     let is_token = |token: &str| {
-        let grants = incoming.state.services.as_ref().map(|services| &services.grants);
-        grants.zip(token.split_once('.')).is_some_and(|(grants, (id, _))| grants.find(id).is_some())
+        let grants = &incoming.state.services.grants;
+        token.split_once('.').is_some_and(|(id, _)| grants.find(id).is_some())
     };
     values.any(|value| Authenticator::key_in(value.as_bytes()).is_some() || bearer(value).is_some_and(is_token))
 }

@@ -60,7 +60,7 @@ async fn call(
     state: &ApiState,
     transaction: &TransactionId,
 ) -> Result<HttpResponse, ApiError> {
-    let services = state.services()?;
+    let services = &state.services;
     let code = authenticate(request, &services.grants);
     let code = code.ok_or_else(|| ApiError::new(ErrorCode::Unauthenticated, NO_TOKEN))?;
     let freshness = state.groups.fresh(state.isolated_serving).await?;

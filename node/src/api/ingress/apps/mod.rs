@@ -87,7 +87,7 @@ pub(crate) enum Claim {
 
 /// Runs for every request, so it allocates nothing.
 pub(crate) fn claims(request: &HttpRequest, state: &ApiState) -> Option<Claim> {
-    let (hosts, has_lease) = (&state.services.as_ref()?.gateway, state.groups.has_lease());
+    let (hosts, has_lease) = (&state.services.gateway, state.groups.has_lease());
     if has_lease && !hosts.may_have_apps() {
         return None;
     }
@@ -112,7 +112,7 @@ pub(crate) async fn answer(
     };
     let host = match claim {
         Claim::Known(host) => host,
-        Claim::Unconfirmed(host) => state.services.as_ref()?.gateway.app_at(&host)?,
+        Claim::Unconfirmed(host) => state.services.gateway.app_at(&host)?,
     };
     let served = async {
         let freshness = freshness?;
@@ -146,10 +146,7 @@ pub(crate) async fn answer(
 /// The app's response · a redirect to HTTPS or the sign-in · 400 · 401, 403 not admitted · 404 no such app · 408 slow
 /// body · 413 · 429 · 502 it crashed or did not start · 503 no container · 504 timeout.
 pub(crate) async fn serve(incoming: &Incoming<'_>, entrance: Entrance, body: &mut Body) -> HttpResponse {
-    let service = match incoming.state.services() {
-        Ok(services) => &services.apps,
-        Err(error) => return error.respond(incoming.transaction),
-    };
+    let service = &incoming.state.services.apps;
     // One lookup yields the settings and the version, so that no deployment can come between the two.
     let newest = match service.apps.resolve(incoming.action, None).await {
         Ok(newest) => newest,

@@ -28,7 +28,7 @@ const HTTPS_REPORTS: [(&str, &str); 8] = [
 
 /// The redirect, if the visitor certainly used HTTP and the app's host has a public certificate.
 pub(super) fn to_https(request: &HttpRequest, state: &ApiState) -> Option<HttpResponse> {
-    let services = state.services.as_ref()?;
+    let services = &state.services;
     let certificates = services.certificates.as_ref()?;
     let is_proxied = proxies::is_from_trusted_proxy(request);
     // A proxy that reports no scheme may have terminated TLS.

@@ -71,7 +71,7 @@ pub(in crate::api) fn claims<'a>(request: &HttpRequest, state: &'a ApiState) -> 
 }
 
 fn callback_url(state: &ApiState) -> Option<&CallbackUrl> {
-    state.services.as_ref()?.sso.callback_url.as_ref()
+    state.services.sso.callback_url.as_ref()
 }
 
 /// The uuid and the holder of the sign-in that the request's cookie names.

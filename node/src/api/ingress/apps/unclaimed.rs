@@ -19,7 +19,7 @@ pub(in crate::api) fn answer(
     if request.uri().path() != "/" || is_api_client(request) {
         return None;
     }
-    state.services.as_ref()?.gateway.is_claimable(&gateway::domain(request)?).then(|| {
+    state.services.gateway.is_claimable(&gateway::domain(request)?).then(|| {
         let mut response = report::no_app(transaction);
         respond::name_request(&mut response, transaction);
         response

@@ -63,7 +63,7 @@ enum Kind<'a> {
 
 /// Runs for every request, so it allocates nothing for others than the gateway's.
 pub(crate) fn claims<'a>(request: &'a HttpRequest, state: &'a ApiState) -> Option<Claim<'a>> {
-    let (gateway, path) = (&state.services.as_ref()?.gateway, request.uri().path());
+    let (gateway, path) = (&state.services.gateway, request.uri().path());
     if gateway.has_domains()
         && let Some(namespace) = domain(request).and_then(|domain| gateway.domain_owner(&domain))
     {
@@ -80,7 +80,7 @@ pub(crate) fn claims<'a>(request: &'a HttpRequest, state: &'a ApiState) -> Optio
 /// Like [`claims`], but only for `createApi`, `getApi` and `deleteApi`, whose responses no user's code produces.
 pub(crate) fn claims_management<'a>(request: &HttpRequest, state: &'a ApiState) -> Option<Claim<'a>> {
     let action = management::Action::at(request.uri().path().strip_prefix(BASE)?)?;
-    Some(Claim { gateway: &state.services.as_ref()?.gateway, kind: Kind::Management(action) })
+    Some(Claim { gateway: &state.services.gateway, kind: Kind::Management(action) })
 }
 
 /// `None` if the path is under `/api/` but names no namespace with APIs. The node's other routes then apply.

@@ -187,18 +187,14 @@ impl WebCall<'_> {
         if self.is_default_preflight(target) && self.request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
             return Ok(self.with_cors(target, HttpResponse::new(StatusCode::OK)));
         }
-        if let Some(services) = &self.state.services {
-            let counts = services.activation_stats.counts();
-            counts.count_refused_request(&target.owner.namespace, &target.action, response.status().as_u16());
-        }
+        let counts = self.state.services.activation_stats.counts();
+        counts.count_refused_request(&target.owner.namespace, &target.action, response.status().as_u16());
         Ok(self.with_cors(target, response))
     }
 
     /// Lets the request's ID lead to the activation `id`, whose response the visitor does not get.
     fn note_unanswered(&self, target: &Target, id: ActivationId) {
-        if let Some(services) = &self.state.services {
-            services.unanswered_requests.note(&target.owner.namespace, &self.transaction.0, id);
-        }
+        self.state.services.unanswered_requests.note(&target.owner.namespace, &self.transaction.0, id);
     }
 
     fn is_default_preflight(&self, target: &Target) -> bool {
@@ -291,7 +287,7 @@ impl WebCall<'_> {
         if !is_admitted {
             return Ok(preflight::answer(&response));
         }
-        let compresses = self.state.services.as_ref().is_some_and(|services| services.apps.compresses);
+        let compresses = self.state.services.apps.compresses;
         let response = if compresses { encoding::compress(self.request, response) } else { response };
         Ok(self.with_cors(target, response))
     }

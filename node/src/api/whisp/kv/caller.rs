@@ -36,7 +36,7 @@ pub(super) async fn authenticate(
         return Ok((state.keys.admit(header.map(|value| value.as_bytes()), || client_address(request), now_ms)?, None));
     };
     let refused = |text: &str| ApiError::new(ErrorCode::Unauthenticated, text);
-    let grants = &state.services()?.grants;
+    let grants = &state.services.grants;
     let grant = grants.verify(token).filter(|_| is_sent_directly_to(grants.address.ip(), request));
     let grant =
         grant.ok_or_else(|| refused("A state token works only at __OW_STATE_URL, while its container exists."))?;

@@ -24,7 +24,7 @@ const CONCURRENT_READS: usize = 8;
 /// `GET ?name=&run=`: 200 · 400 · 404.
 pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let schedules = Schedules::new(&call.state.services()?.feeds, namespace.clone());
+    let schedules = Schedules::new(&call.state.services.feeds, namespace.clone());
     let runs = ScheduleRuns { invoker: call.state.invoker.clone(), namespace };
     let Some(name) = call.query.get("name") else { return list(call, &schedules, &runs).await };
     let id = call.query.get("run").and_then(|id| id.parse::<ActivationId>().ok());
@@ -57,7 +57,7 @@ fn visible(call: &Call, mut run: ScheduleRun) -> ScheduleRun {
 /// `POST ?name=&operation=pause`, or `resume`: 200 · 400 below feature level 5 · 404 · 409 it has ended.
 pub async fn operate(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
-    let schedules = Schedules::new(&call.state.services()?.feeds, namespace);
+    let schedules = Schedules::new(&call.state.services.feeds, namespace);
     let name = super::name(call)?;
     let operation = call.query.get("operation").unwrap_or_default();
     // The audit trail omits queries.

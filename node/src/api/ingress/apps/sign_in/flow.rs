@@ -51,7 +51,7 @@ pub(super) struct Visit<'a> {
 
 impl<'a> Visit<'a> {
     pub fn new(incoming: &'a Incoming<'a>, now_ms: u64) -> Result<Self, ApiError> {
-        let (sso, namespace) = (&incoming.state.services()?.sso, &incoming.action.path.namespace);
+        let (sso, namespace) = (&incoming.state.services.sso, &incoming.action.path.namespace);
         let host = gateway::domain(incoming.request).ok_or_else(ApiError::no_route)?.into_owned();
         let not_set_up = |text: String| ApiError::new(ErrorCode::Unauthenticated, text);
         let callback_url = sso.callback_for(namespace).map_err(not_set_up)?;
