@@ -29,7 +29,6 @@ pub struct Import {
     /// Its path after `crate::`. A re-export of `lib.rs` is replaced by its source.
     pub item: String,
     /// Whether it is in a `pub use`.
-    pub is_reexport: bool,
 }
 
 impl Layers {
@@ -73,10 +72,9 @@ impl Layers {
         let code = file.code.replace(&"super::".repeat(depth), "crate::");
         let mut imports = Vec::new();
         for (index, root) in code.match_indices("crate::") {
-            let is_reexport = code[..index].ends_with("pub use ");
             for path in paths(&code[index + root.len()..]) {
                 let source = self.reexports.get(first_word(&path)).filter(|_| self.layer(&path).is_none());
-                imports.push(Import { file: file.path.clone(), item: source.cloned().unwrap_or(path), is_reexport });
+                imports.push(Import { file: file.path.clone(), item: source.cloned().unwrap_or(path) });
             }
         }
         imports

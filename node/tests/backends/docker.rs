@@ -18,7 +18,7 @@ use std::{
 use protocol::ByteSize;
 use serde_json::{Value, json};
 use whisp_containers::backend::{
-    Backend, Container, ContainerSpec, CreateError,
+    Backend, Container, ContainerRequest, ContainerSpec, CreateError,
     docker::{DockerBackend, DockerConfig, DockerMetrics, ImageConfig, ManagedImage},
 };
 use whisp_testkit::images::{Engine, Image, SOCKET};
@@ -69,7 +69,7 @@ impl Fixture {
     }
 
     async fn create(&self, kind: &str, image: Option<&str>) -> Result<Box<dyn Container>, CreateError> {
-        self.backend.create(spec(kind, image)).await
+        self.backend.start(ContainerRequest::function(spec(kind, image))).await
     }
 
     /// Ends it; the engine has nothing of it afterwards.

@@ -3,7 +3,7 @@ use std::{process::Command, sync::OnceLock, time::Duration};
 use protocol::{ActivationStatus, ByteSize};
 use serde_json::{Value, json};
 use whisp_containers::{
-    backend::{Backend, ContainerSpec, CreateError},
+    backend::{Backend, ContainerRequest, ContainerSpec, CreateError},
     runtime::InitVerdict,
 };
 
@@ -442,7 +442,7 @@ async fn images_that_need_docker_are_refused_clearly() {
         memory: ByteSize::mib(128),
         env: Vec::new(),
     };
-    match fixture.backend.create(spec).await {
+    match fixture.backend.start(ContainerRequest::function(spec)).await {
         Err(CreateError::Developer(text)) => assert!(text.contains("'someone/image:1' needs Docker"), "{text}"),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("it has no Docker"),

@@ -79,7 +79,8 @@ impl Fixture {
 
     /// A container of the blackbox image `image`, or else of `test:1`, with [`EVALUATE`] as its action.
     async fn try_run(&self, image: Option<&str>) -> Result<Running, CreateError> {
-        let mut running = Running::connect(self.process.backend.create(spec(image)).await?).await;
+        let mut running =
+            Running::connect(self.process.backend.start(ContainerRequest::function(spec(image))).await?).await;
         let verdict = running.init(&support::text(EVALUATE), std::time::Duration::from_secs(60)).await;
         assert_eq!(verdict, whisp_containers::runtime::InitVerdict::Initialized);
         Ok(running)
@@ -91,7 +92,7 @@ impl Fixture {
 
     /// The developer error with which `image` is refused.
     async fn refusal(&self, image: &str) -> String {
-        match self.process.backend.create(spec(Some(image))).await {
+        match self.process.backend.start(ContainerRequest::function(spec(Some(image)))).await {
             Err(CreateError::Developer(text)) => text,
             Err(error) => panic!("{image}: a platform error: {error}"),
             Ok(_) => panic!("{image} started"),

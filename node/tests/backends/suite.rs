@@ -14,7 +14,8 @@ use protocol::{ActivationStatus, ByteSize, activation::Response};
 use serde_json::{Value, json};
 use whisp_containers::{
     backend::{
-        Backend, CONNECT_RETRY, CollectedLogs, Connection, Container, ContainerSpec, LogRequest, Loss, has_ended,
+        Backend, CONNECT_RETRY, CollectedLogs, Connection, Container, ContainerRequest, ContainerSpec, LogRequest,
+        Loss, has_ended,
     },
     runtime::{
         AnswerLimits, CallOutcome, Endpoint, InitVerdict, Observed, ProxyConnection, RunVerdict, classify_init,
@@ -109,7 +110,7 @@ impl Running {
             memory: subject.memory,
             env: vec![("__OW_API_HOST".to_owned(), "http://10.0.0.1:3233".to_owned())],
         };
-        Self::connect(subject.backend.create(spec).await.expect("a container")).await
+        Self::connect(subject.backend.start(ContainerRequest::function(spec)).await.expect("a container")).await
     }
 
     /// Connects to a new container as the invoker does: it may not listen yet.

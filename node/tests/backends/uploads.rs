@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use protocol::large_file::{CHUNK_SIZE, ChunkHash, LargeFile};
 use serde_json::json;
-use whisp_containers::backend::{Backend, ContainerSpec, CreateError, uploaded::UploadedImage};
+use whisp_containers::backend::{Backend, ContainerRequest, ContainerSpec, CreateError, uploaded::UploadedImage};
 use whisp_testkit::oci::{Image, Layer};
 
 use crate::{suite::Running, support};
@@ -56,7 +56,8 @@ pub async fn an_image_needs_its_own_layers_and_stays_while_it_is_used(
     let base = Image::python(&[]);
     let with = |text: &str| base.clone().with_layer(Layer::default().file("secret", text));
     let image = chunks.upload(&with("mine"));
-    let create = async |image: &UploadedImage| backend.create(spec(&image.descriptor())).await;
+    let create =
+        async |image: &UploadedImage| backend.start(ContainerRequest::function(spec(&image.descriptor()))).await;
     let refuses_forgery = async |text: &str| {
         let forged = UploadedImage { config: image.config.clone(), ..chunks.upload(&with(text)) };
         let error = create(&forged).await.err().expect("a refusal");
@@ -126,7 +127,10 @@ pub async fn an_image_for_root_runs_without_privileges(backend: &dyn Backend, sp
     let files = files.extended(&records).file_with_mode("short", std::fs::read("/bin/true").unwrap(), 0o755);
     let image = Image::python(&[]).with_layer(files).with("Volumes", json!({ "/var/volume": {} }));
     let image = Chunks::of(backend).upload(&image.with("StopSignal", json!("SIGUSR2")));
-    let mut running = Running::connect(backend.create(spec(&image.descriptor())).await.expect("a container")).await;
+    let mut running = Running::connect(
+        backend.start(ContainerRequest::function(spec(&image.descriptor()))).await.expect("a container"),
+    )
+    .await;
     running.init(&support::text(ENTRY_POINT), Duration::from_secs(60)).await;
     let expected = json!({ "root": false, "capabilities": 0, "no_new_privileges": 1, "capable": [0, []], "home": "/admin", "refused": [true, true] });
     assert_eq!(running.run(json!({})).await.result(), expected);

@@ -146,10 +146,6 @@ impl Backend for Catalog {
         self.inner.prefetch(request).await
     }
 
-    async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        self.start(spec.into()).await
-    }
-
     async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         let is_builtin = request.spec.kind == BUILTIN && !request.workload.is_app() && !request.has_own_runtime;
         if !is_builtin {

@@ -13,7 +13,6 @@ use tokio::runtime::Handle;
 use tokio_util::sync::DropGuard;
 
 use self::forks::Ancestry;
-pub use crate::compat::pools::Task;
 use crate::{
     backend::{Backend, Container, ContainerRequest, ContainerSpec, CreateError},
     census::CensusEntry,
@@ -81,12 +80,6 @@ impl fmt::Debug for Live {
 }
 
 impl Live {
-    /// # Errors
-    /// As [`Backend::create`].
-    pub async fn create(backend: Arc<dyn Backend>, spec: ContainerSpec) -> Result<Self, CreateError> {
-        Self::start(backend, spec.into()).await
-    }
-
     pub(crate) async fn start(backend: Arc<dyn Backend>, request: ContainerRequest) -> Result<Self, CreateError> {
         let began = Instant::now();
         Ok(Self::new(backend.start(request).await?, began))
@@ -120,9 +113,9 @@ impl Live {
     /// Creates a prewarmed container and parks it.
     ///
     /// # Errors
-    /// As [`Backend::create`].
+    /// As [`Backend::start`].
     pub async fn create_at_rest(backend: Arc<dyn Backend>, spec: ContainerSpec) -> Result<Self, CreateError> {
-        let mut live = Self::create(backend, spec).await?;
+        let mut live = Self::start(backend, ContainerRequest::function(spec)).await?;
         let rests = live.container.rest().await;
         rests
             .map(|()| live)

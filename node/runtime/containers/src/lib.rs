@@ -1,8 +1,6 @@
 //! Containers: pools of warm ones, decisions about starting and evicting, and the backends that run them.
 //!
-//! A module uses only those in earlier rows. Hidden items are internal. The exception is `compat`, whose items the others
-//! re-export under their released paths, and which has the [`backend::Backend`] trait's adapters for prefixed kinds. The
-//! test in `layering.rs` checks the code against this table.
+//! A module uses only those in earlier rows. The test in `layering.rs` checks the code against this table.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -35,14 +33,12 @@
 //! | [`placement`] | comparing this node with its peers |
 //! | `admission` | sharing the node between the queues |
 //! | [`pool`] | the entry point: actors, leases and the warm path |
-//! | `compat` | the released items, as adapters |
 
 pub mod admission;
 pub mod app;
 pub mod backend;
 pub mod built;
 mod census;
-mod compat;
 pub mod config;
 pub mod container;
 pub mod cpu_meter;
@@ -71,16 +67,8 @@ pub mod vitals;
 pub mod workload;
 
 pub use self::{
-    compat::placement as released_placement,
-    spec::{PoolId, PoolSpec},
-    workload::Workload,
-};
-pub use self::{
-    compat::{
-        action_actor, lease,
-        need::{self, Need, PoolKey},
-        pool_state, report,
-    },
     held::StartKind,
     pool::{AcquireError, Lease, PoolConfig, Pools},
+    spec::{PoolId, PoolSpec},
+    workload::Workload,
 };

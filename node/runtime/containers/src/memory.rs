@@ -17,7 +17,6 @@ use std::{
     },
 };
 
-pub use crate::compat::run_buffer::{RunBuffer, Ticket};
 use crate::held::ContainerId;
 
 /// The part of a fork's charge that the other forks of its template have too.

@@ -11,11 +11,7 @@ use std::time::{Duration, Instant};
 
 use protocol::{NodeId, peer::gossip::NodeLoad};
 
-use crate::spec::WaitCause;
-pub use crate::{
-    compat::pools::{Placed, Placement},
-    queue::LocalState,
-};
+use crate::{queue::LocalState, spec::WaitCause};
 
 /// Cost factor for a node without an idle container: a cold start takes more CPU time than most activations.
 const COLD_START_COST: f32 = 2.0;

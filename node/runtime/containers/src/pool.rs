@@ -43,7 +43,6 @@ pub use self::{
     waiting::{Assignment, Detour, QueuedCall, StoredBacklog, StoredWork},
 };
 use self::{creation_health::CreationHealth, destructions::Destructions, sources::SourceAddresses, waiting::Responder};
-pub use crate::compat::pools::Reply;
 use crate::{
     admission::{Admission, MemoryReport},
     backend::{Backend, CreateError},

@@ -205,13 +205,6 @@ impl<C> Cells<C> {
         self.cells.iter().any(|cell| cell.config.reactive.is_some())
     }
 
-    /// Memory that stem cells hold unless they are evicted, less one cell if `spec` can use it.
-    pub(crate) fn lasting_bytes_beside(&self, spec: &PoolSpec) -> u64 {
-        let total: u64 = self.cells.iter().map(|cell| cell.config.memory.bytes() * cell.lasting() as u64).sum();
-        let usable = self.cells.iter().any(|cell| cell.matches(spec) && cell.lasting() > 0);
-        if usable { total - spec.memory.bytes() } else { total }
-    }
-
     /// The id and container size of each cell type that is below its target count.
     pub fn wanted(&self) -> impl Iterator<Item = (CellId, u64)> {
         let below = |cell: &Cell<C>| !cell.is_suspended() && cell.existing() < cell.wanted;
@@ -284,12 +277,6 @@ impl<C> Cells<C> {
 impl<C> Cell<C> {
     fn existing(&self) -> usize {
         self.ready.len() + self.creating
-    }
-
-    /// Number of cells that remain after a long idle period.
-    fn lasting(&self) -> usize {
-        let least = self.config.reactive.as_ref().map_or(usize::MAX, |reactive| reactive.min_count);
-        self.existing().min(least)
     }
 
     /// When the oldest cell expires.

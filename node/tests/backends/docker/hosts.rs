@@ -93,9 +93,9 @@ mod slow {
         time::Duration,
     };
 
-    use node::{
-        containers::backend::{
-            Backend,
+    use whisp_containers::{
+        backend::{
+            Backend, ContainerRequest,
             docker::{DockerOptions, ManagedImage},
         },
         runtime::InitVerdict,
@@ -130,7 +130,10 @@ def main(arguments):
 ";
 
     async fn start_prober(backend: &DockerBackend) -> Running {
-        let mut running = Running::connect(backend.create(spec("python:3.11", None)).await.expect("a container")).await;
+        let mut running = Running::connect(
+            backend.start(ContainerRequest::function(spec("python:3.11", None))).await.expect("a container"),
+        )
+        .await;
         assert_eq!(running.init(&(PROBE.to_owned(), false), Duration::from_secs(60)).await, InitVerdict::Initialized);
         running
     }

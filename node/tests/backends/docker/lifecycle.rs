@@ -9,7 +9,7 @@ use std::{
 use serde_json::{Value, json};
 use whisp_base::clock;
 use whisp_containers::{
-    backend::{Backend, CreateError, docker::DockerBackend, has_ended},
+    backend::{Backend, ContainerRequest, CreateError, docker::DockerBackend, has_ended},
     runtime::InitVerdict,
 };
 use whisp_testkit::images::{Engine, FOLDER, Image};
@@ -294,7 +294,7 @@ async fn what_cannot_start_is_the_users_fault_or_ours() {
         }
         other => panic!("{other:?}"),
     }
-    match local.backend.create(spec("cobol:60", None)).await.err() {
+    match local.backend.start(ContainerRequest::function(spec("cobol:60", None))).await.err() {
         Some(CreateError::Developer(text)) => assert_eq!(text, "The kind 'cobol:60' cannot run on this node."),
         other => panic!("{other:?}"),
     }

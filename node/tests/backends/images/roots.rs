@@ -1,7 +1,7 @@
 //! What a container sees of its image.
 
 use serde_json::json;
-use whisp_containers::backend::Backend;
+use whisp_containers::backend::{Backend, ContainerRequest};
 use whisp_testkit::{
     oci::{Image, Layer},
     registry::Registry,
@@ -112,7 +112,12 @@ async fn an_image_that_cannot_start_is_a_developer_error_with_the_cause() {
     }
 
     let exits = Image::python(&[]).with("Cmd", json!(["/python3", "-I", "-S", "-c", "print('x' * 2**20)"]));
-    let mut container = fixture.process.backend.create(spec(Some(&registry.push("exits:1", &exits)))).await.unwrap();
+    let mut container = fixture
+        .process
+        .backend
+        .start(ContainerRequest::function(spec(Some(&registry.push("exits:1", &exits)))))
+        .await
+        .unwrap();
     let error = loop {
         match container.connect().await.expect_err("it never listens") {
             error if error.kind() == std::io::ErrorKind::ConnectionRefused => {}

@@ -88,7 +88,7 @@ pub use self::{
     metrics::DockerMetrics,
 };
 use super::{
-    Backend, Container, ContainerRequest, ContainerSpec, CreateError, PrefetchOutcome,
+    Backend, Container, ContainerRequest, CreateError, PrefetchOutcome,
     process::{
         disk_stores::DiskStores,
         large_files::{LargeFiles, LinkDirectory},
@@ -502,10 +502,6 @@ impl Backend for DockerBackend {
         self.shared.unenforced_limits.clone()
     }
 
-    async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        self.start(spec.into()).await
-    }
-
     async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         let shared = Arc::clone(&self.shared);
         if request.workload.is_app() {
@@ -517,7 +513,7 @@ impl Backend for DockerBackend {
         }
         // The kind's image has another runtime than the one that the version was built for.
         if request.has_own_runtime && request.spec.image.is_none() {
-            return Err(images::unavailable_kind(&request.prefixed_kind()));
+            return Err(images::unavailable_kind(&request.spec.kind));
         }
         Ok(Box::new(shared.create_detached(request, None, None).await?))
     }

@@ -29,7 +29,6 @@ pub use self::{
 pub use crate::footprint::Footprint;
 use crate::{
     built::{BuildOffer, PreparedBuild},
-    compat::kind_prefixes::{self, KindTraits},
     cpu_meter::CpuMeter,
     logs::{IdleLog, LogMask, LogWatcher},
     runtime::Endpoint,
@@ -96,9 +95,8 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Like [`Backend::overlaps`], for a container that [has its own runtime](ContainerRequest::has_own_runtime).
-    fn overlaps_with_own_runtime(&self, kind: &str) -> bool {
-        let traits = KindTraits { has_own_runtime: true, ..KindTraits::default() };
-        self.overlaps(&kind_prefixes::encode(kind, traits))
+    fn overlaps_with_own_runtime(&self, _kind: &str) -> bool {
+        false
     }
 
     /// Where containers keep their files, as a sentence for `whisp doctor`, if the backend decides that.
@@ -142,22 +140,13 @@ pub trait Backend: Send + Sync + 'static {
         Ok(PrefetchOutcome::Unneeded)
     }
 
-    /// Starts a container for `spec`, without code. It may be returned before its runtime accepts `/init`.
+    /// Starts a container, without code. It may be returned before its runtime accepts `/init`.
     ///
     /// The future is dropped if a call evicts a container for a minimum; what it has created must then be removed.
     ///
     /// # Errors
     /// [`CreateError`]; nothing is left behind.
-    async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError>;
-
-    /// Starts a container, under the contract of [`Backend::create`]. The default encodes `request` in a spec, for
-    /// backends that implement only that method.
-    ///
-    /// # Errors
-    /// As [`Backend::create`].
-    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
-        self.create(request.into()).await
-    }
+    async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError>;
 
     /// Removes what is left of this node's containers and of the backend itself. Called once, when all are returned.
     async fn shutdown(&self);

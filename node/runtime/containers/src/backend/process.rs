@@ -78,7 +78,7 @@ use super::{
     toolchains::{ToolchainOptions, Toolchains},
     uploaded,
 };
-use crate::{built::has_own_runtime, compat::kind_prefixes, disk_space::DiskLevels};
+use crate::{built::has_own_runtime, disk_space::DiskLevels};
 
 const DEFAULT_SCRATCH: ByteSize = ByteSize::mib(512);
 
@@ -416,12 +416,6 @@ impl Backend for ProcessBackend {
     }
 
     fn overlaps(&self, kind: &str) -> bool {
-        // A wrapper that delegates only the released methods asks with the prefix.
-        if let (kind, traits) = kind_prefixes::decode(kind)
-            && traits.has_own_runtime
-        {
-            return self.overlaps_with_own_runtime(kind);
-        }
         let in_image = self.images.as_ref().is_some_and(|images| images.overlaps(kind));
         self.socket_dir.is_some() && (in_image || self.runs_on_node(kind))
     }
@@ -468,10 +462,6 @@ impl Backend for ProcessBackend {
             self.zygotes.warm(python.clone());
         }
         self.stores().prefetch(request).await
-    }
-
-    async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        self.start(spec.into()).await
     }
 
     async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {

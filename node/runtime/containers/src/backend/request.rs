@@ -6,7 +6,6 @@ use crate::workload::Workload;
 /// A container to start, and what it will run.
 #[derive(Debug, Clone)]
 pub struct ContainerRequest {
-    /// Its kind is the action's, without prefixes.
     pub spec: ContainerSpec,
     pub workload: Workload,
     /// The version's build [replaces the kind's runtime](crate::built::has_own_runtime), so the container starts its

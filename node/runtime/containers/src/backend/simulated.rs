@@ -34,9 +34,7 @@ use tokio::{
 };
 use whisp_base::{clock, http1::parse_request_head, task::boxed};
 
-use super::{
-    Backend, CollectedLogs, Connection, Container, ContainerRequest, ContainerSpec, CreateError, LogRequest, Loss,
-};
+use super::{Backend, CollectedLogs, Connection, Container, ContainerRequest, CreateError, LogRequest, Loss};
 use crate::{
     logs::{LogBuffer, LogMask, SENTINEL, SILENCE, Stream},
     runtime::Endpoint,
@@ -176,10 +174,6 @@ impl Backend for SimulatedBackend {
 
     fn warnings(&self) -> Vec<String> {
         vec!["containers are simulated: action code is not executed".to_owned()]
-    }
-
-    async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
-        self.start(spec.into()).await
     }
 
     async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
@@ -490,14 +484,14 @@ mod tests {
             SimulatedConfig { start: Duration::from_secs(5), run: Duration::from_secs(50), ..Default::default() };
         let backend = SimulatedBackend::new(config);
         let began = (tokio::time::Instant::now(), std::time::Instant::now());
-        let spec = ContainerSpec {
+        let spec = crate::backend::ContainerSpec {
             name: "wsk0_1_guest_hello".into(),
             kind: "nodejs:20".into(),
             image: None,
             memory: ByteSize::mib(256),
             env: Vec::new(),
         };
-        let mut container = backend.create(spec).await.unwrap();
+        let mut container = backend.start(ContainerRequest::function(spec)).await.unwrap();
         let mut proxy = ProxyConnection::new(container.connect().await.unwrap()).unwrap();
         let init =
             proxy.call(Endpoint::Init, br#"{"value":{"code":"x"}}"#, Duration::MAX, AnswerLimits::default()).await;

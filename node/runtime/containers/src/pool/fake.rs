@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use crate::{
-    backend::{Backend, CollectedLogs, Connection, Container, ContainerSpec, CreateError, LogRequest, Loss},
+    backend::{Backend, CollectedLogs, Connection, Container, ContainerRequest, CreateError, LogRequest, Loss},
     runtime::Endpoint,
 };
 
@@ -73,7 +73,7 @@ impl Backend for Fake {
         Vec::new()
     }
 
-    async fn create(&self, spec: ContainerSpec) -> Result<Box<dyn Container>, CreateError> {
+    async fn start(&self, ContainerRequest { spec, .. }: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         let hangs = self.switches.hang_in_create.load(SeqCst);
         let number = self.counts.created.fetch_add(1, SeqCst) + 1;
         let bytes = spec.memory.bytes();

@@ -182,7 +182,7 @@ impl Images {
         self.names.shared.admit(&image, self.store.puller().credentials.as_ref()).await?;
         let cached = self.obtain(&image).await;
         if !image.is_user_image {
-            self.note_outcome(&request.prefixed_kind(), cached.as_ref().err());
+            self.note_outcome(&request.spec.kind, cached.as_ref().err());
         }
         let cached = cached.map_err(|error| match error {
             PullError::Image(cause) if image.is_user_image => {
