@@ -16,7 +16,7 @@ use whisp_entities::{
     collect::{self, ReferenceIndex},
 };
 use whisp_invoke::{
-    InvokeConfig, Invoker, ObsoleteContainers, Parts, Remote,
+    InvokeConfig, Invoker, ObsoleteContainers,
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, ordering_metrics::OrderingGauges, retention},
     grants::Grants,
     logs::AppLogs,
@@ -196,20 +196,17 @@ async fn start_invoker(
 ) -> Result<Invoker, NodeError> {
     let Shared { config, work, .. } = *shared;
     let Joined { groups, members, draining, records, settings, .. } = shared.cluster;
-    let parts = Parts {
-        config: InvokeConfig::new(&config.activations),
+    let app_logs = AppLogs::open(config.data_dir.join("logs"), settings.follow(|config| config.logs));
+    let invoker = Invoker::start(whisp_invoke::Setup {
         groups: groups.clone(),
         entities: entities.clone(),
         keys: keys.clone(),
         pools: pools.clone(),
-        remote: Remote::new(members.clone(), Arc::clone(draining)),
+        members: members.clone(),
+        draining: Arc::clone(draining),
         records: records.clone(),
         metrics: ActivationMetrics::register(registry),
         background: work.clone(),
-    };
-    let app_logs = AppLogs::open(config.data_dir.join("logs"), settings.follow(|config| config.logs));
-    let invoker = Invoker::start(whisp_invoke::Setup {
-        parts,
         config: settings.follow(|config| InvokeConfig::new(&config.activations)),
         dead_letters: DeadLetters::register(groups.clone(), settings.follow(|config| config.dead_letters), registry),
         max_call_depth: settings.follow(|config| config.max_call_depth),

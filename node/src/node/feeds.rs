@@ -10,7 +10,7 @@ use super::Shared;
 
 pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker, registry: &mut Registry) -> Feeds {
     let setup = Setup {
-        limits: shared.config.feeds,
+        limits: shared.cluster.settings.follow(|config| config.feeds),
         groups: shared.cluster.groups.clone(),
         members: shared.cluster.members.clone(),
         key: shared.cluster.key.clone(),
@@ -20,5 +20,5 @@ pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker, registry: &mut Regis
         public_url: shared.public_url.to_owned(),
         runtime: shared.work.clone(),
     };
-    Feeds::start_with(shared.cluster.settings.follow(|config| config.feeds), setup, registry)
+    Feeds::start(setup, registry)
 }

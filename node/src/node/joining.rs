@@ -163,12 +163,12 @@ pub(super) async fn join(
         store: store.clone(),
         peers: peers.clone(),
         address: address.clone(),
-        timers: timers.groups(),
+        timers,
         observer: Arc::new(Caches { entities: Arc::clone(&entity_caches), directory: Arc::clone(&directory) }),
         founding: entered.founding(config.raft.shards),
     };
     let groups = tokio::select! {
-        groups = on(raft, Groups::start_with(setup, timers)) => groups?,
+        groups = on(raft, Groups::start(setup)) => groups?,
         rejection = identity_check.rejection() => return Err(NodeError::rejected(rejection)),
         never = readmission.repeat(&peers, &store) => match never {},
     };

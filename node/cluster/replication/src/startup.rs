@@ -23,18 +23,9 @@ impl Groups {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(setup: Setup) -> Result<Self, StartError> {
-        let timers = Arc::new(NodeTimers::fixed(setup.timers));
-        Self::start_with(setup, timers).await
-    }
-
-    /// Like [`Self::start`], with the timers from [`crate::timing::choose`] in place of [`Setup::timers`].
-    ///
-    /// # Errors
-    /// [`StartError`].
     #[boxed]
-    pub async fn start_with(setup: Setup, timers: Arc<NodeTimers>) -> Result<Self, StartError> {
-        let opening = Opening::begin(setup, timers)?;
+    pub async fn start(setup: Setup) -> Result<Self, StartError> {
+        let opening = Opening::begin(setup)?;
         // Opening can wait for a leader, and other starting nodes need the evidence meanwhile.
         identity_check::serve_evidence(&opening.host.peers, &opening.host.acknowledgements);
         let groups = opening.finish(Box::<TrailWriter>::default()).await?;
@@ -55,6 +46,7 @@ impl Groups {
     ) -> Result<Self, StartError> {
         let founding = Some(ClusterSettings { cluster_id: uuid::Uuid::new_v4().to_string(), shards });
         let (node, peers, address) = (NodeId(1), Peers::none(), String::new());
+        let timers = Arc::new(NodeTimers::fixed(timers));
         Self::start(Setup { node, store, peers, address, timers, observer, founding }).await
     }
 

@@ -31,7 +31,6 @@ pub mod arguments;
 pub mod auth;
 mod cache;
 pub mod collect;
-mod compat;
 pub mod credentials;
 pub mod encryption;
 mod environment_hash;

@@ -59,8 +59,8 @@ use std::{
 
 use futures_util::TryFutureExt;
 use prometheus_client::registry::Registry;
-use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity, level::FeatureLevel};
-use raft_store::mistakes::{self, Regression};
+use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity};
+use raft_store::mistakes::{self, Mistake};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::fair_permits::BudgetPermit;
 use whisp_base::fair_permits::SharedBudget;
@@ -122,37 +122,19 @@ const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Invoker(Arc<ThreadSafe<Inner>>);
 
-/// What an invocation needs of the node.
-pub struct Parts {
-    pub config: InvokeConfig,
+/// What an [`Invoker`] needs of the node.
+pub struct Setup {
     pub groups: Groups,
     pub entities: Entities,
     pub keys: Arc<Authenticator>,
     pub pools: Pools,
-    pub remote: Remote,
+    pub members: Members,
+    /// Set while this node is to take no new work.
+    pub draining: Arc<AtomicBool>,
     pub records: Records,
     pub metrics: ActivationMetrics,
     /// The runtime for tasks that are not tied to an HTTP worker.
     pub background: tokio::runtime::Handle,
-}
-
-/// The node's view of its cluster.
-pub struct Remote {
-    pub members: Members,
-    /// Set while this node is to take no new work.
-    draining: Arc<AtomicBool>,
-}
-
-impl Remote {
-    pub fn new(members: Members, draining: Arc<AtomicBool>) -> Self {
-        Self { members, draining }
-    }
-}
-
-/// All that an [`Invoker`] is built from. [`Parts`] is released and cannot grow.
-pub struct Setup {
-    pub parts: Parts,
-    /// Replaces [`Parts::config`].
     pub config: LiveSetting<InvokeConfig>,
     pub dead_letters: DeadLetters,
     pub max_call_depth: LiveSetting<u32>,
@@ -194,9 +176,24 @@ struct Visitor {
 
 impl Invoker {
     pub fn start(setup: Setup) -> Self {
-        let Setup { parts, config, dead_letters, max_call_depth, tracer, app_logs, grants, new_responder } = setup;
-        let Parts { groups, entities, keys, pools, remote, records, metrics, background, .. } = parts;
-        let Remote { members, draining } = remote;
+        let Setup {
+            groups,
+            entities,
+            keys,
+            pools,
+            members,
+            draining,
+            records,
+            metrics,
+            background,
+            config,
+            dead_letters,
+            max_call_depth,
+            tracer,
+            app_logs,
+            grants,
+            new_responder,
+        } = setup;
         let throttle = Throttle::start(groups.clone(), entities.clone(), members.clone(), &background);
         disk_shares::start(groups.clone(), members.clone(), records.disk_shares().clone(), &background);
         if let Some(logs) = &app_logs {
@@ -347,12 +344,6 @@ impl Invoker {
         let outlives_user =
             context.groups.has_level(FeatureLevel::V4) && !mistakes::has(Regression::TiesFeedWorkToUser);
         Arc::new(if outlives_user { context.keys.namespace_identity(user) } else { user.clone() })
-    }
-
-    /// Admits the arguments of an `invocation` that has not come through the API.
-    pub(crate) fn admit(&self, invocation: Invocation) -> AdmittedInput<Invocation> {
-        let arguments = self.0.context.keys.admit_json(invocation.arguments.clone());
-        arguments.map(|arguments| Invocation { arguments, ..invocation })
     }
 
     /// Gives `invocation` its activation id.

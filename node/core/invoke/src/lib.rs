@@ -44,7 +44,6 @@
 //! | `invoker` | the entry points: calls, flows, fires, feeds, redrives, cancellation and calls from peers |
 //! | `build_history` | the outcomes and output of recent builds |
 //! | `schedule_runs` | the runs of schedules |
-//! | `compat` | the released items, as adapters |
 
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
@@ -57,7 +56,6 @@ pub mod build_history;
 mod built;
 pub mod call_chain;
 mod chunk;
-mod compat;
 pub mod config;
 mod context;
 mod error;
@@ -93,20 +91,15 @@ pub mod workers;
 use std::time::Duration;
 
 pub use self::{
-    compat::InvokeError,
     config::InvokeConfig,
-    invoker::{Invoker, Parts, Remote},
-    job::{Invocation, Invoked},
-};
-pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        ActionRestarts, CallCountReader, Cancellation, DelayQuota, DelayedCalls, FeedHost, FireError, Firing,
+        ActionRestarts, CallCountReader, Cancellation, DelayQuota, DelayedCalls, FeedHost, FireError, Firing, Invoker,
         MinWarmHealth, NodeDemand, NodePurges, ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome,
         Setup, UnansweredRequests, has_active_rule, load_check, parameters_json,
     },
-    job::Answered,
+    job::{Answered, Invocation, Invoked},
 };
 
 /// Delay between retries and polls, for example when the node is full.

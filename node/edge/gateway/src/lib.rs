@@ -17,7 +17,6 @@
 //! Source: apache/openwhisk `core/routemgmt`, apache/openwhisk-apigateway.
 
 pub mod closed;
-mod compat;
 pub mod domains;
 mod error;
 mod gateway;

@@ -93,7 +93,7 @@ impl Default for Limits {
 
 /// Arguments of [`Feeds::start`].
 pub struct Setup {
-    pub limits: Limits,
+    pub limits: LiveSetting<Limits>,
     pub groups: Groups,
     pub members: Members,
     pub key: DataKey,
@@ -117,12 +117,7 @@ pub struct Feeds {
 impl Feeds {
     /// Starts this node's share of the feeds in the background. Without feeds, nothing runs.
     pub fn start(setup: Setup, registry: &mut Registry) -> Self {
-        Self::start_with(setup.limits.into(), setup, registry)
-    }
-
-    /// Like [`Self::start`], with `limits` in place of [`Setup::limits`].
-    pub fn start_with(limits: LiveSetting<Limits>, setup: Setup, registry: &mut Registry) -> Self {
-        let Setup { groups, members, key, egress, host, draining, public_url, runtime, .. } = setup;
+        let Setup { limits, groups, members, key, egress, host, draining, public_url, runtime } = setup;
         let context = Arc::new(Context {
             changes: Changes::follow(&groups),
             connectors: Connectors::new(egress, limits.connector_memory, runtime.clone()),

@@ -231,12 +231,6 @@ impl From<FireError> for ApiError {
     }
 }
 
-impl From<whisp_invoke::InvokeError> for ApiError {
-    fn from(error: whisp_invoke::InvokeError) -> Self {
-        InvocationError::from(error).into()
-    }
-}
-
 impl From<InvocationError> for ApiError {
     fn from(error: InvocationError) -> Self {
         let code = match &error {

@@ -24,7 +24,7 @@ use whisp_base::thread_safe::ThreadSafe;
 use whisp_transport::peers::Peers;
 
 use super::{
-    GroupTimers, Groups, Inner, StartError,
+    Groups, Inner, StartError,
     acknowledgements::Acknowledgements,
     auditor::Auditor,
     backup_snapshots::BackupSnapshots,
@@ -49,7 +49,8 @@ pub struct Setup {
     pub peers: Peers,
     /// Advertised `host:port`; empty if this node does not listen for peers.
     pub address: String,
-    pub timers: GroupTimers,
+    /// From [`crate::timing::choose`].
+    pub timers: Arc<NodeTimers>,
     pub observer: Arc<dyn Observer>,
     /// The settings of the new cluster, if this node starts or resumes its bootstrap.
     pub founding: Option<ClusterSettings>,
@@ -64,8 +65,8 @@ pub(crate) struct Opening {
 
 impl Opening {
     /// Starts to answer Raft's calls.
-    pub fn begin(setup: Setup, timers: Arc<NodeTimers>) -> Result<Self, StartError> {
-        let Setup { node, store, peers, address, observer, founding, .. } = setup;
+    pub fn begin(setup: Setup) -> Result<Self, StartError> {
+        let Setup { node, store, peers, address, timers, observer, founding } = setup;
         let address: Arc<str> = address.into();
         // The local registry may be stale until replication resumes.
         let table = group::setting::<NodeTable>(&store, NodeTable::SETTING)?;

@@ -165,7 +165,7 @@ async fn shards_that_are_to_leave_are_served_until_they_have_left() {
         store: Store::open(dir.path(), Options::default()).expect("a closed store"),
         peers: Peers::none(),
         address: String::new(),
-        timers: GroupTimers { meta: Timers::META, shards: Timers::SHARD },
+        timers: Arc::new(super::timers::NodeTimers::fixed(GroupTimers { meta: Timers::META, shards: Timers::SHARD })),
         observer: Arc::new(NobodyListens),
         founding: None,
     });

@@ -52,7 +52,10 @@ use whisp_transport::liveness::Members;
 
 use super::*;
 use crate::{
-    InvokeError, activations::query::Activations, backlog::record_if_lost, config::StoreLevel, context::UNCOUNTED,
+    activations::query::Activations,
+    backlog::record_if_lost,
+    config::{DEFAULT_DEAD_LETTERS, DEFAULT_MAX_CALL_DEPTH, StoreLevel},
+    context::UNCOUNTED,
 };
 
 /// Patience with what has to happen.
@@ -142,7 +145,7 @@ impl Rig {
     }
 
     /// Invokes without waiting for the result.
-    async fn accept(&self, action: &Arc<ResolvedAction>) -> Result<ActivationId, InvokeError> {
+    async fn accept(&self, action: &Arc<ResolvedAction>) -> Result<ActivationId, InvocationError> {
         match self.invoker.invoke(self.invocation(action, None)).await? {
             Invoked::Accepted(id) => Ok(id),
             Invoked::Done(record) => panic!("it was not to be waited for: {record:?}"),
@@ -180,6 +183,18 @@ impl Drop for Rig {
     }
 }
 
+impl Invoker {
+    /// A call that no throttle limits.
+    async fn invoke(&self, invocation: Invocation) -> Result<Invoked, InvocationError> {
+        self.invoke_admitted(self.admit(invocation), None).await
+    }
+
+    fn admit(&self, invocation: Invocation) -> whisp_entities::auth::AdmittedInput<Invocation> {
+        let arguments = self.0.context.keys.admit_json(invocation.arguments.clone());
+        arguments.map(|arguments| Invocation { arguments, ..invocation })
+    }
+}
+
 async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, containers: u64) -> Invoker {
     let store = Store::open(&dir.join("store"), options).expect("a fresh store");
     let directory = Arc::new(Directory::load(store.meta()).expect("an empty directory"));
@@ -191,7 +206,17 @@ async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, conta
     create_guest(&Users::new(groups.clone(), DataKey::of(&[0; 32]))).await.expect("the user is created");
     let kinds = Kinds::new(&Manifest::upstream(), &["nodejs:20".to_owned()]);
     let blobs = SharedBlobs::alone(Blobs::open(dir.join("blobs")).expect("a folder for code"));
-    let entities = Entities::new(groups.clone(), caches, kinds, SystemLimits::default(), blobs, Keyring::default());
+    let entities = Entities::open(whisp_entities::Setup {
+        groups: groups.clone(),
+        caches,
+        kinds,
+        members: Members::alone(),
+        limits: SystemLimits::default().into(),
+        blobs,
+        keyring: Keyring::default().into(),
+        data_key: None,
+        kept_versions: None.into(),
+    });
     let pool_config = PoolConfig {
         node: NodeId(1),
         limits: Limits { memory: ByteSize(containers * ONE.bytes()), ..Limits::default() },
@@ -208,12 +233,19 @@ async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, conta
         store_accepted: StoreLevel::StoreAlways,
         log_unstored: false,
     };
-    Invoker::new(Parts {
-        config,
+    Invoker::start(Setup {
+        config: config.into(),
+        dead_letters: DeadLetters::register(groups.clone(), DEFAULT_DEAD_LETTERS.into(), &mut registry),
+        max_call_depth: DEFAULT_MAX_CALL_DEPTH.into(),
+        tracer: None,
+        app_logs: None,
+        grants: None,
+        new_responder: None,
         entities,
         keys: Arc::new(Authenticator::new(directory, DataKey::of(&[0; 32]), 0)),
         pools: pools.expect("a thread for the actors"),
-        remote: Remote::new(Members::alone(), Arc::default()),
+        members: Members::alone(),
+        draining: Arc::default(),
         records: Records::new(groups.clone()),
         metrics: ActivationMetrics::register(&mut registry),
         groups,

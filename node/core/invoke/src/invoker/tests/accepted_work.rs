@@ -14,7 +14,7 @@ async fn what_was_not_recorded_in_time_is_withdrawn() {
         rig.stalled.store(true, Ordering::SeqCst);
         let refused =
             tokio::time::timeout(WAIT_TIMEOUT, rig.accept(&action)).await.expect("it does not wait for the disk");
-        assert!(matches!(refused, Err(InvokeError::NotRecorded(_))), "{refused:?}");
+        assert!(matches!(refused, Err(InvocationError::NotRecorded(_))), "{refused:?}");
         rig.stalled.store(false, Ordering::SeqCst);
 
         // All that waits is committed before this one.

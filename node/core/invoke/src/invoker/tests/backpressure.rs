@@ -42,7 +42,7 @@ async fn a_call_whose_record_would_find_no_room_is_refused_before_it_runs() {
         })
         .await;
     };
-    assert!(matches!(refused, InvokeError::RecordsWait), "{refused:?}");
+    assert!(matches!(refused, InvocationError::RecordsWait), "{refused:?}");
     assert!(answered > 0, "there was room");
 
     let store_activations = async |store_activations| {
@@ -77,7 +77,7 @@ async fn arguments_in_memory_are_bounded_by_their_bytes() {
     let others = rig.context().arguments.try_reserve("other", ARGUMENT_BYTES - (64 << 10));
     for blocking in [None, Some(WAIT_TIMEOUT)] {
         let refused = with(100 << 10, blocking).await;
-        assert!(matches!(refused, Err(InvokeError::Overloaded)), "{refused:?}");
+        assert!(matches!(refused, Err(InvocationError::Overloaded)), "{refused:?}");
         with(UNCOUNTED / 2, blocking).await.expect("little is not counted");
         // One after another there is room for any number.
         for _ in 0..3 {

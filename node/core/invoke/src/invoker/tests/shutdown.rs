@@ -23,7 +23,7 @@ async fn a_stopping_node_starts_no_containers_for_what_stays_in_its_shard() {
     assert_eq!((rig.backend.created(), rig.backend.runs()), (1, 1));
     assert_eq!((rig.records().await.len(), rig.backlog()), (1, waiting), "the rest is for the next process");
     let refused = rig.accept(&slow).await;
-    assert!(matches!(refused, Err(InvokeError::Stopping)), "{refused:?}");
+    assert!(matches!(refused, Err(InvocationError::Stopping)), "{refused:?}");
     rig.stop().await;
 }
 
@@ -36,7 +36,7 @@ async fn a_node_that_stops_accepts_for_others_and_begins_nothing_as_long_as_it_r
     rig.invoker.stop_placing();
     rig.accept(&quick).await.expect("others run it");
     let nobody = rig.invoker.invoke(rig.invocation(&quick, Some(WAIT_TIMEOUT))).await;
-    assert!(matches!(nobody, Err(InvokeError::Stopping)), "there are no others: {nobody:?}");
+    assert!(matches!(nobody, Err(InvocationError::Stopping)), "there are no others: {nobody:?}");
     assert_eq!(rig.invoker.0.backlog.release_all(), 1, "what was accepted is given back");
     rig.open_gate();
 
@@ -44,7 +44,7 @@ async fn a_node_that_stops_accepts_for_others_and_begins_nothing_as_long_as_it_r
     tokio::time::timeout(WAIT_TIMEOUT, rig.invoker.drained()).await.expect("nothing is under way");
     assert_eq!((rig.backend.runs(), rig.records().await.len(), rig.backlog()), (1, 1, 1));
     let refused = rig.accept(&quick).await;
-    assert!(matches!(refused, Err(InvokeError::Stopping)), "{refused:?}");
+    assert!(matches!(refused, Err(InvocationError::Stopping)), "{refused:?}");
     rig.stop().await;
 }
 
