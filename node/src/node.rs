@@ -152,9 +152,9 @@ impl Node {
                 signal = system::stop_signal() => signal.map_err(NodeError::io("cannot listen for signals")),
                 cause = node.groups.failed() => Err(NodeError::Failed(cause)),
                 () = removed => Err(NodeError::Removed(node.groups.node())),
-                rejection = node.identity_check.monitor(&node.groups) => Err(NodeError::rejected(rejection)),
+                rejection = node.identity_check.monitor(&node.groups) => Err(NodeError::Rejected(rejection)),
             };
-            if outcome.as_ref().is_err_and(NodeError::is_rejection) {
+            if matches!(outcome, Err(NodeError::Rejected(_))) {
                 // A drain needs the peers, which this process no longer calls.
                 node.members.stop().await;
                 node.stop(false).await;

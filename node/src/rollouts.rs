@@ -8,7 +8,7 @@ use std::time::Duration;
 use protocol::{
     ActivationId, FullyQualifiedName, Revision, app::processes::RELEASE, command::MetaKey, document::Table,
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use whisp_base::{
@@ -199,7 +199,7 @@ async fn until(
 fn release_outcome(task: TaskSummary) -> Event {
     let summary = match task.state {
         TaskState::Succeeded => return Event::ReleaseSucceeded,
-        _ if mistakes::has(Regression::IgnoresFailedRelease) => return Event::ReleaseSucceeded,
+        _ if mistakes::makes(Mistake::IgnoresFailedRelease) => return Event::ReleaseSucceeded,
         TaskState::Lost => "The outcome of the release command is unknown.",
         _ => "The release command failed.",
     };

@@ -13,6 +13,10 @@ pub enum ErrorCode {
     NotFound,
     NotAcceptable,
     Conflict,
+    /// A condition such as `If-Match` does not hold.
+    PreconditionFailed,
+    /// Calls nest too deeply.
+    LoopDetected,
     /// The client was too slow.
     RequestTimeout,
     TooLarge,

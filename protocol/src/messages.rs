@@ -19,7 +19,7 @@ pub const fn default_text(code: ErrorCode) -> &'static str {
         ErrorCode::Forbidden => "The supplied authentication is not authorized to access this resource.",
         ErrorCode::NotFound => "The requested resource does not exist.",
         ErrorCode::NotAcceptable => "Resource representation is only available with these types:\napplication/json",
-        ErrorCode::Conflict => {
+        ErrorCode::Conflict | ErrorCode::PreconditionFailed | ErrorCode::LoopDetected => {
             "The request could not be processed because of conflict in the request, such as an edit conflict."
         }
         ErrorCode::RequestTimeout => "The server timed out waiting for the request.",

@@ -23,15 +23,8 @@ pub enum Mistake {
     HasOtherTimers,
     /// A feed's position is stored with every 16th commit only, not together with each fire.
     StoresFeedPositionsLate,
-}
 
-/// The environment variable that selects a bug by the name of its variant.
-#[cfg(feature = "mistakes")]
-pub const VARIABLE: &str = "WHISP_MISTAKE";
-
-/// A reverted fix of a feature interaction. The model test must detect each. [`Mistake`] is released and cannot grow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Regression {
+    // The following revert the fix of a feature interaction. The model test must detect each.
     /// A retryable flow whose next action is missing fails without a retry or a dead letter.
     EndsFlowAtMissingStep,
     /// Queued work starts as it was resolved before it waited for a container.
@@ -74,26 +67,15 @@ pub enum Regression {
     KeepsPairsTogether,
 }
 
+/// The environment variable that selects a bug by the name of its variant.
+#[cfg(feature = "mistakes")]
+pub const VARIABLE: &str = "WHISP_MISTAKE";
+
 /// Whether `mistake` is injected into this process.
 #[cfg(feature = "mistakes")]
 pub fn makes(mistake: Mistake) -> bool {
-    is_named(&mistake)
-}
-
-/// Whether `regression` is injected into this process.
-pub fn has(regression: Regression) -> bool {
-    is_named(&regression)
-}
-
-#[cfg(feature = "mistakes")]
-fn is_named(bug: &dyn std::fmt::Debug) -> bool {
     static NAMED: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var(VARIABLE).ok());
-    NAMED.as_ref().is_some_and(|named| *named == format!("{bug:?}"))
-}
-
-#[cfg(not(feature = "mistakes"))]
-const fn is_named(_: &dyn std::fmt::Debug) -> bool {
-    false
+    NAMED.as_ref().is_some_and(|named| *named == format!("{mistake:?}"))
 }
 
 /// Whether `mistake` is injected into this process.

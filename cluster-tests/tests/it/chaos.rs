@@ -19,7 +19,7 @@ use cluster_tests::{
     node::{Options, program},
     wait,
 };
-use raft_store::mistakes::{Mistake, Regression, VARIABLE};
+use raft_store::mistakes::{Mistake, VARIABLE};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -115,7 +115,7 @@ mod slow {
     }
 
     /// Searches fault schedules for one in which the checkers report the injected bug. Not every schedule triggers it.
-    fn is_found_out(mistake: impl std::fmt::Debug, mix: Mix, faults: &'static [Fault], finding: &'static str) {
+    fn is_found_out(mistake: Mistake, mix: Mix, faults: &'static [Fault], finding: &'static str) {
         let mistake = format!("{mistake:?}");
         machine::own_with_disks(move || {
             let environment = vec![(VARIABLE, mistake.clone())];
@@ -146,7 +146,7 @@ mod slow {
 
     #[test]
     fn a_stale_read_of_state_is_found() {
-        is_found_out(Regression::ReadsStateFromFollowers, Mix::WithFlows, &[Fault::Cut], "state: the history");
+        is_found_out(Mistake::ReadsStateFromFollowers, Mix::WithFlows, &[Fault::Cut], "state: the history");
     }
 
     #[test]

@@ -83,7 +83,7 @@ mod slow {
         )*};
     }
 
-    // The variants of `raft_store::mistakes::Regression`.
+    // The variants of `raft_store::mistakes::Mistake`.
     regressions! {
         Profile::Unordered;
         ending_a_flow_at_a_missing_step_is_found: "EndsFlowAtMissingStep",

@@ -145,8 +145,7 @@ pub fn run(arguments: Arguments) -> Result<(), CliError> {
     telemetry::init_queued(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
     whisp_base::allocations::count_if_wanted().map_err(|error| CliError::Failed(error.into()))?;
     Node::serve(config).map_err(|error| match error {
-        NodeError::Removed(_) => CliError::Removed(error.to_string()),
-        error if error.is_rejection() => CliError::Removed(error.to_string()),
+        NodeError::Removed(_) | NodeError::Rejected(_) => CliError::Removed(error.to_string()),
         error => CliError::Failed(error.into()),
     })
 }

@@ -86,7 +86,7 @@ pub(super) async fn enter(
     let timers = timers?;
     // After `timing::choose`, which loads the members' addresses, and before any call that changes their view of this node.
     let identity_check = IdentityCheck::new(entered.member.node, &peers, &store, &store_dir, raft.handle());
-    identity_check.before_start(&address, &config.cluster.join).await.map_err(NodeError::rejected)?;
+    identity_check.before_start(&address, &config.cluster.join).await?;
     // A new node has just contacted every join address, so only a restarted one needs this check.
     if entered.known.is_empty() && !entered.member.founding {
         let join = config.cluster.join.clone();

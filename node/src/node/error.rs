@@ -60,6 +60,8 @@ pub enum NodeError {
     Failed(String),
     #[error("node {0} was removed from the cluster; it can join as a new node with an empty data directory")]
     Removed(NodeId),
+    #[error("cannot use this data directory: {0}")]
+    Rejected(#[from] Rejection),
     #[error("{what}: {source}")]
     Io { what: &'static str, source: std::io::Error },
 }
@@ -74,15 +76,6 @@ impl From<ProfileError> for NodeError {
 }
 
 impl NodeError {
-    /// This enum is released, so a rejection cannot have a variant of its own.
-    pub(super) fn rejected(rejection: Rejection) -> Self {
-        Self::Io { what: "cannot use this data directory", source: std::io::Error::other(rejection) }
-    }
-
-    pub(crate) fn is_rejection(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if source.get_ref().is_some_and(|cause| cause.is::<Rejection>()))
-    }
-
     pub(super) fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Io { what, source }
     }

@@ -123,7 +123,7 @@ async fn start_users(shared: &Shared<'_>) -> Result<Users, NodeError> {
     tokio::select! {
         updated = guest::update(&users, shared.config) => updated?,
         () = groups.forgotten() => return Err(NodeError::Removed(groups.node())),
-        rejection = shared.cluster.identity_check.monitor(groups) => return Err(NodeError::rejected(rejection)),
+        rejection = shared.cluster.identity_check.monitor(groups) => return Err(NodeError::Rejected(rejection)),
     }
     Ok(users)
 }

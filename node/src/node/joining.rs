@@ -169,7 +169,7 @@ pub(super) async fn join(
     };
     let groups = tokio::select! {
         groups = on(raft, Groups::start(setup)) => groups?,
-        rejection = identity_check.rejection() => return Err(NodeError::rejected(rejection)),
+        rejection = identity_check.rejection() => return Err(NodeError::Rejected(rejection)),
         never = readmission.repeat(&peers, &store) => match never {},
     };
     let rejoining = groups.stopped().child_token();
@@ -322,7 +322,7 @@ async fn open_session(
         opened = open => opened,
         // A removed node would otherwise wait for a leader forever.
         () = groups.forgotten() => Err(NodeError::Removed(groups.node())),
-        rejection = identity_check.monitor(groups) => Err(NodeError::rejected(rejection)),
+        rejection = identity_check.monitor(groups) => Err(NodeError::Rejected(rejection)),
         cause = groups.failed() => Err(NodeError::Failed(cause)),
         never = groups.report_refused_token() => match never {},
         never = groups.announce(&config.cluster.join, members) => match never {},

@@ -28,7 +28,6 @@ pub struct Import {
     pub file: String,
     /// Its path after `crate::`. A re-export of `lib.rs` is replaced by its source.
     pub item: String,
-    /// Whether it is in a `pub use`.
 }
 
 impl Layers {

@@ -25,7 +25,7 @@ use protocol::{
 };
 use raft_store::{
     MetaReader,
-    mistakes::{self, Regression},
+    mistakes::{self, Mistake},
 };
 use whisp_base::task::boxed;
 
@@ -199,7 +199,7 @@ pub(crate) fn find(
     name: &FullyQualifiedName,
     revision: Revision,
 ) -> Result<Option<(Action, Option<Bytes>)>, EntityError> {
-    if mistakes::has(Regression::IgnoresHolds) {
+    if mistakes::makes(Mistake::IgnoresHolds) {
         return Ok(None);
     }
     let holds = list(meta, &HoldKey::prefix(name, revision))?;

@@ -10,7 +10,7 @@ use protocol::{
     entity::Action,
     level::FeatureLevel,
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::Groups;
 
@@ -57,9 +57,7 @@ impl Incarnation {
         match self {
             Self::Deleted => false,
             Self::Unrecorded => true,
-            Self::CreatedAt(created) => {
-                created <= revision.unpinned() || mistakes::has(Regression::IgnoresIncarnations)
-            }
+            Self::CreatedAt(created) => created <= revision.unpinned() || mistakes::makes(Mistake::IgnoresIncarnations),
         }
     }
 }

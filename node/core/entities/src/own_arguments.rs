@@ -5,7 +5,7 @@
 //! the parameters have changed.
 
 use protocol::json::{Members, ObjectWriter, compact};
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 
 use crate::resolved::ResolvedAction;
 
@@ -85,7 +85,7 @@ impl ResolvedAction {
 
     /// Adds a caller's argument to `merged` so that [`Self::own_arguments`] keeps it.
     pub(crate) fn write_own(&self, merged: &mut ObjectWriter, key: &str, value: &str) {
-        if !self.places.contains_key(key) || mistakes::has(Regression::DropsArgumentsEqualToDefaults) {
+        if !self.places.contains_key(key) || mistakes::makes(Mistake::DropsArgumentsEqualToDefaults) {
             return merged.raw(key, value);
         }
         let repeats = self.is_default(key, &compact(value)) && !self.guard.protects(key) && !self.is_rebound(key);

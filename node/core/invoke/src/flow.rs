@@ -24,7 +24,7 @@ use protocol::{
     messages,
     retry::{RetryPolicy, annotation::WITHDRAWN},
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
 use whisp_entities::{
     Entities, EntityError, component_missing,
@@ -317,7 +317,7 @@ impl Interpreter<'_> {
                             }
                             Err(error) => Instruction::Fail(application_error(&error.to_string())),
                         },
-                        Err(_) if self.is_retryable() && !mistakes::has(Regression::EndsFlowAtMissingStep) => {
+                        Err(_) if self.is_retryable() && !mistakes::makes(Mistake::EndsFlowAtMissingStep) => {
                             let work = AcceptedWork {
                                 arguments: input.as_str().to_owned(),
                                 ..job::unresolved(self.caller, name)

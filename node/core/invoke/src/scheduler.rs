@@ -87,7 +87,7 @@ impl Scheduler {
 
     /// Whether `error` shows that this node can no longer create containers, while it has peers.
     pub async fn has_just_broken(&self, error: &AcquireError) -> bool {
-        matches!(error, AcquireError::Create(CreateError::Platform(_)))
+        matches!(error, AcquireError::Create(CreateError::Platform(_) | CreateError::NeedsCache))
             && !self.context.members.live().is_empty()
             && self.context.pools.trial_fails().await
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use protocol::{
     Activation, ActivationStatus, activation::Response, command::AcceptedWork, limits::EffectiveLimits, messages,
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
 use whisp_entities::{
     EntityError,
@@ -159,7 +159,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     let is_stopped = match caller {
         Standing::Active => false,
         Standing::Blocked => true,
-        Standing::Deleted => !mistakes::has(Regression::RunsForDeletedUsers),
+        Standing::Deleted => !mistakes::makes(Mistake::RunsForDeletedUsers),
     };
     if is_stopped {
         let response = failure(ActivationStatus::ApplicationError, messages::NAMESPACE_BLACKLISTED);

@@ -28,7 +28,7 @@ use protocol::{
     },
     peer::leader::{Found, Query},
 };
-use raft_store::mistakes::{Regression, has};
+use raft_store::mistakes::{Mistake, makes};
 use tokio::{sync::Semaphore, time::timeout};
 use whisp_base::{clock, live::LiveSetting, metrics::list, task::boxed};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT, ProposeError};
@@ -198,7 +198,7 @@ impl Kv {
 
     async fn query(&self, namespace: &EntityName, read: Read) -> Result<Answer, KvError> {
         let shard = self.groups.shard_of(namespace);
-        if has(Regression::ReadsStateFromFollowers) {
+        if makes(Mistake::ReadsStateFromFollowers) {
             return self.groups.store().shard(shard).kv(namespace, read, clock::unix_ms()).map_err(failed);
         }
         if matches!(read, Read::Get { .. }) {

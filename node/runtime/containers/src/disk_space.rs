@@ -14,15 +14,6 @@ pub(crate) const CACHE_MARGIN: u64 = 256 << 20;
 /// State stops growing at this multiple of `min_free_disk`, which leaves the rest to records and entities.
 const STATE_FACTOR: u64 = 4;
 
-/// The platform error of an app whose code cannot be unpacked. Tenants may see it.
-pub const NEEDS_CACHE: &str =
-    "The node cannot unpack the app, because its disk or its code cache is full or unavailable; see `whisp status`.";
-
-/// Whether the `reason` of a platform error is [`NEEDS_CACHE`]. The released `CreateError` cannot gain a variant for it.
-pub fn needs_cache(reason: &str) -> bool {
-    reason == NEEDS_CACHE
-}
-
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an unmet request answers for others, so that a disk that stays low does not delay each of them.
 const UNMET_EXPIRY: Duration = Duration::from_secs(1);

@@ -11,6 +11,11 @@ pub enum CreateError {
     /// The user's: `action developer error` with this text.
     #[error("{0}")]
     Developer(String),
+    /// The platform's fault too, but tenants may see this text.
+    #[error(
+        "The node cannot unpack the app, because its disk or its code cache is full or unavailable; see `whisp status`."
+    )]
+    NeedsCache,
 }
 
 /// An action's archive or executable.

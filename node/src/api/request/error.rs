@@ -19,8 +19,6 @@ use super::{extract::new_transaction_id, respond};
 #[derive(Debug)]
 pub struct ApiError {
     code: ErrorCode,
-    /// That of `code`, unless [`ErrorCode`], which is released and cannot grow, has none for it.
-    status: StatusCode,
     text: String,
     /// The activation that this is about, if there is one.
     activation: Option<ActivationId>,
@@ -35,6 +33,8 @@ pub fn status(code: ErrorCode) -> StatusCode {
         ErrorCode::NotFound => StatusCode::NOT_FOUND,
         ErrorCode::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
         ErrorCode::Conflict => StatusCode::CONFLICT,
+        ErrorCode::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
+        ErrorCode::LoopDetected => StatusCode::LOOP_DETECTED,
         ErrorCode::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
         ErrorCode::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         ErrorCode::UriTooLong => StatusCode::URI_TOO_LONG,
@@ -49,7 +49,7 @@ pub fn status(code: ErrorCode) -> StatusCode {
 
 impl ApiError {
     pub fn new(code: ErrorCode, text: impl Into<String>) -> Self {
-        Self { code, status: status(code), text: text.into(), activation: None }
+        Self { code, text: text.into(), activation: None }
     }
 
     pub fn bad_request(text: impl Into<String>) -> Self {
@@ -90,11 +90,11 @@ impl ApiError {
     }
 
     pub fn precondition_failed(text: String) -> Self {
-        Self { status: StatusCode::PRECONDITION_FAILED, ..Self::new(ErrorCode::Conflict, text) }
+        Self::new(ErrorCode::PreconditionFailed, text)
     }
 
     pub fn loop_detected(text: String) -> Self {
-        Self { status: StatusCode::LOOP_DETECTED, ..Self::new(ErrorCode::Conflict, text) }
+        Self::new(ErrorCode::LoopDetected, text)
     }
 
     pub fn uri_too_long() -> Self {
@@ -132,7 +132,7 @@ impl ApiError {
     }
 
     pub fn respond(&self, transaction: &TransactionId) -> HttpResponse {
-        let mut response = respond::error(self.status, &self.text, transaction);
+        let mut response = respond::error(status(self.code), &self.text, transaction);
         if self.code == ErrorCode::Unauthenticated {
             respond::challenge(&mut response);
         }
@@ -149,7 +149,7 @@ impl ApiError {
         body.string("error", &self.text);
         body.string("code", &transaction.0);
         let body = body.finish();
-        let (status, length, id) = (self.status, body.len(), &transaction.0);
+        let (status, length, id) = (status(self.code), body.len(), &transaction.0);
         format!(
             "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\ncontent-type: application/json\r\n\
              x-request-id: {id}\r\n\r\n{body}"

@@ -22,7 +22,7 @@ use crate::{
     key_spaces::{
         Backoffs, CurrentAttempts, KeySpace, Parent, Parents, Retries, RetryState, UnfinishedSpace, UnfinishedValue,
     },
-    mistakes::{self, Regression},
+    mistakes::{self, Mistake},
 };
 
 /// Maximum number of attempts that one op wakes, which bounds the time to apply it.
@@ -127,7 +127,7 @@ pub fn end_attempt(
     record.annotations.set(annotation::NEXT_ATTEMPT, id_json(next));
     let retry = RetryState { number: retry.number + 1, due_ms: Some(next.unix_ms()), ..retry };
     schedule(state, &id, next, &retry, None, batch)?;
-    if !mistakes::has(Regression::RetryReleasesOrderingKey) {
+    if !mistakes::makes(Mistake::RetryReleasesOrderingKey) {
         ordering::transfer(state, &unfinished.namespace, id, next)?;
     }
     Ok(Outcome::Retried)

@@ -23,7 +23,7 @@ use crate::{
     apply::{self, State},
     error::StoreError,
     key_spaces::{Parent, Parents, UnfinishedSpace, UnfinishedValue},
-    mistakes::{self, Regression},
+    mistakes::{self, Mistake},
 };
 
 /// Makes a flow durable at its current step, under the same conditions as any other activation.
@@ -106,7 +106,7 @@ pub fn advance(
         }
         insert(state, advance.session, next, batch)?;
         let Activation { namespace, activation_id, .. } = &next.work.if_lost;
-        if !mistakes::has(Regression::StepReleasesOrderingKey) {
+        if !mistakes::makes(Mistake::StepReleasesOrderingKey) {
             ordering::transfer(state, namespace, advance.current, *activation_id)?;
         }
     }

@@ -11,7 +11,7 @@ use cluster_tests::{
     wait,
 };
 use protocol::ordering::HEADER;
-use raft_store::mistakes::{Regression, VARIABLE};
+use raft_store::mistakes::{Mistake, VARIABLE};
 use serde_json::{Value, json};
 
 use super::fixture::{ACTION, CONTAINERS, Gate, KeyedCalls, deploy, options, running_node, start_cluster};
@@ -190,7 +190,7 @@ fn the_order_survives_the_kill_of_a_single_node() {
 #[test]
 #[should_panic(expected = "started out of order")]
 fn a_retry_that_loses_its_place_is_found() {
-    let environment = vec![(VARIABLE, format!("{:?}", Regression::RetryReleasesOrderingKey))];
+    let environment = vec![(VARIABLE, format!("{:?}", Mistake::RetryReleasesOrderingKey))];
     check_kill_of_a_single_node(Options { environment, ..options() });
 }
 

@@ -3,15 +3,15 @@
 use protocol::{ErrorCode, messages};
 use raft_store::GroupId;
 
-/// Marks the timeout of a read. The released [`ProposeError`] cannot gain a variant for it.
-const READ_TIMED_OUT: &str = "timeout";
-
 /// Why a proposal has no reply.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// Nothing was written. It is also the error of a read that has timed out.
+    /// Nothing was written.
     #[error("{what} ({0})", what = self.text())]
     NotLeader(String),
+    /// Unlike [`Self::Timeout`], it leaves no write in doubt.
+    #[error("{}", messages::READ_TIMEOUT)]
+    ReadTimeout,
     #[error("not committed in time; the outcome is unknown")]
     Timeout,
     /// Backpressure: writes arrive faster than they commit, and the op was not proposed.
@@ -28,18 +28,13 @@ pub enum ProposeError {
 impl ProposeError {
     /// Whether the error is transient, so that a retry may succeed. The proposal may already have been committed.
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Timeout | Self::Busy | Self::NotLeader(_))
-    }
-
-    /// The timeout of a read, which leaves no write in doubt.
-    pub(crate) fn read_timeout() -> Self {
-        Self::NotLeader(READ_TIMED_OUT.to_owned())
+        matches!(self, Self::Timeout | Self::ReadTimeout | Self::Busy | Self::NotLeader(_))
     }
 
     /// The message for the client of a management request.
     pub fn text(&self) -> &'static str {
         match self {
-            Self::NotLeader(detail) if detail == READ_TIMED_OUT => messages::READ_TIMEOUT,
+            Self::ReadTimeout => messages::READ_TIMEOUT,
             Self::NotLeader(_) => messages::NO_LEADER,
             Self::Timeout => messages::NOT_CONFIRMED,
             Self::Busy => messages::WRITES_QUEUE,

@@ -87,7 +87,7 @@ impl Groups {
             if left.is_zero() {
                 return Err(match unsure {
                     true if C::WRITES => ProposeError::Timeout,
-                    true => ProposeError::read_timeout(),
+                    true => ProposeError::ReadTimeout,
                     false => ProposeError::NotLeader(group.to_string()),
                 });
             }

@@ -8,7 +8,7 @@ use protocol::{
     app::{App, Form},
     entity::{Action, Entity, Exec},
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_containers::logs::{LogMask, SecretPatterns};
 use whisp_public_api::settings::secrets;
 
@@ -112,7 +112,7 @@ impl Entities {
         };
         // Another hash selects another pool, so containers with earlier values get no more work.
         let revisions = values.as_ref().map(|values| values.revisions.as_slice()).unwrap_or_default();
-        if !mistakes::has(Regression::KeepsOldSecrets) {
+        if !mistakes::makes(Mistake::KeepsOldSecrets) {
             action.environment = environment_hash::with_secrets(action.environment, revisions);
         }
         action.secrets = Some(Arc::new(ActionSecrets::new(values.map(|values| values.variables))));

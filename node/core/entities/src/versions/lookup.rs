@@ -18,7 +18,7 @@ use protocol::{
     envelope::UNRESOLVED,
     level::Feature,
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
 
 use super::{
@@ -109,7 +109,7 @@ impl ResolvedAction {
 
     /// The last version that was promoted: this one, the stable one, or none during a first rollout.
     pub fn serving(self: Arc<Self>) -> Option<Arc<Self>> {
-        if mistakes::has(Regression::ServesNewestVersion) {
+        if mistakes::makes(Mistake::ServesNewestVersion) {
             return Some(self);
         }
         Some(self.or_stable(|_| false)).filter(|version| !version.is_in_rollout)

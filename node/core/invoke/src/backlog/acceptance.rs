@@ -10,7 +10,7 @@ use protocol::{
     retry::{DeadLetterSize, RetryTerms},
     work::{AcceptStep, NewWork},
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_base::fair_permits::BudgetPermit;
 use whisp_cluster::{
     raft::{PROPOSE_TIMEOUT, ProposeError},
@@ -180,7 +180,7 @@ impl Backlog {
 
     /// Containers bound the work that `is_under_way`, unless it has `terms`: an attempt in backoff holds none.
     fn backlog_limit(&self, terms: Option<RetryTerms>, is_under_way: bool) -> u32 {
-        let is_exempt = is_under_way && (terms.is_none() || mistakes::has(Regression::IgnoresBacklogLimit));
+        let is_exempt = is_under_way && (terms.is_none() || mistakes::makes(Mistake::IgnoresBacklogLimit));
         if is_exempt { u32::MAX } else { self.context.config.backlog_limit }
     }
 

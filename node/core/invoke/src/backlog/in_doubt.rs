@@ -48,7 +48,7 @@ pub(crate) struct Settled {
 
 /// Whether an op that failed with `error` may be in a log.
 pub(crate) fn may_still_commit(error: &ProposeError) -> bool {
-    matches!(error, ProposeError::Timeout | ProposeError::NotLeader(_))
+    matches!(error, ProposeError::Timeout | ProposeError::ReadTimeout | ProposeError::NotLeader(_))
 }
 
 impl Backlog {

@@ -16,7 +16,7 @@ use protocol::{
     peer::{Lane, PeerCall},
     retry::{annotation::NEXT_ATTEMPT, is_later_attempt},
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::ProposeError;
 
@@ -127,7 +127,7 @@ impl Invoker {
                 Outcome::Ended(record) if record.response.is_cancelled() => Err(Cancellation::Confirmed(id)),
                 Outcome::Ended(record) => {
                     match record.annotations.get(NEXT_ATTEMPT).and_then(|next| next.read().ok()) {
-                        Some(next) if !mistakes::has(Regression::CancelsOnlyNamedAttempt) => {
+                        Some(next) if !mistakes::makes(Mistake::CancelsOnlyNamedAttempt) => {
                             id = next;
                             continue;
                         }

@@ -126,7 +126,7 @@ impl LoadCheck<'_> {
             AcquireError::Create(CreateError::Developer(reason)) => {
                 LoadOutcome::Failed(LoadFailure { reason, output: Vec::new() })
             }
-            AcquireError::Create(CreateError::Platform(error)) => {
+            AcquireError::Create(error) => {
                 tracing::error!(action = %self.action.full_name, %error, "failed to start container");
                 LoadOutcome::skipped(NO_CONTAINER)
             }

@@ -13,7 +13,7 @@ use protocol::{
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
     task::Task,
 };
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{
@@ -161,7 +161,7 @@ impl Invoker {
                 flow::resolve_again(entities, &work.call(), position).await.map_err(version_gone)?;
             }
             _ if action.action.fqn() != work.action => return Err(RedriveError::ActionGone(name.clone())),
-            (Version::Pinned(revision), _) if !mistakes::has(Regression::RedrivesDeletedVersion) => {
+            (Version::Pinned(revision), _) if !mistakes::makes(Mistake::RedrivesDeletedVersion) => {
                 let pin = Some(Selector::Revision(revision));
                 entities.resolve_version(caller, &name, pin).await.map_err(version_gone)?;
                 let held = VersionHolds::new(entities.clone()).take_for_call(&work.action, revision).await;
@@ -169,7 +169,7 @@ impl Invoker {
             }
             _ => {}
         }
-        if !mistakes::has(Regression::RedrivesSameVersion) {
+        if !mistakes::makes(Mistake::RedrivesSameVersion) {
             let action = action.routed();
             work.flow.iter_mut().for_each(|position| flow::reroute_conductor(Arc::make_mut(position), &action));
             if let Version::Routed(revision) = &mut work.version {

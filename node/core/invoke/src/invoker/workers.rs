@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::join_all;
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
 use protocol::{ByteSize, FullyQualifiedName, NodeId, SessionId, document::Document};
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use whisp_base::{background::loops::WORKER_CLAIMS, metrics::list};
 use whisp_entities::{EntityError, scales::Scale};
 
@@ -97,7 +97,7 @@ impl Reconciler {
             // A failed read is no reason to stop anything.
             let Some(Ok(spec)) = WORKER_CLAIMS.isolate(name, self.spec_of(context, name)).await else { continue };
             let is_current = self.apps.get(name).zip(spec.as_ref()).is_some_and(|(app, spec)| {
-                app.spec.pool.id == spec.pool.id || mistakes::has(Regression::KeepsReplacedWorkers)
+                app.spec.pool.id == spec.pool.id || mistakes::makes(Mistake::KeepsReplacedWorkers)
             });
             if !is_current {
                 self.apps.remove(name).into_iter().for_each(stop);

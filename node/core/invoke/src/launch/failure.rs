@@ -2,10 +2,7 @@
 
 use protocol::messages;
 use serde::{Deserialize, Serialize};
-use whisp_containers::{
-    backend::CreateError,
-    disk_space::{NEEDS_CACHE, needs_cache},
-};
+use whisp_containers::backend::CreateError;
 use whisp_entities::resolved::ResolvedAction;
 
 /// Why a request got no response from its app.
@@ -43,9 +40,12 @@ impl Failure {
     pub(crate) fn of_start(action: &ResolvedAction, error: CreateError) -> Self {
         match error {
             CreateError::Developer(cause) => Self::new(FailureKind::DidNotStart, cause),
-            CreateError::Platform(reason) => {
+            reason => {
                 tracing::error!(app = action.full_name, %reason, "failed to start app container");
-                Self::unavailable(if needs_cache(&reason) { NEEDS_CACHE } else { messages::RESOURCE_PROVISION_ERROR })
+                match reason {
+                    CreateError::NeedsCache => Self::unavailable(reason),
+                    _ => Self::unavailable(messages::RESOURCE_PROVISION_ERROR),
+                }
             }
         }
     }

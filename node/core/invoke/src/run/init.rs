@@ -251,7 +251,7 @@ async fn code(
     };
     let unprepared = |error| match error {
         CreateError::Developer(text) => failure(ActivationStatus::DeveloperError, &text),
-        CreateError::Platform(reason) => {
+        reason @ (CreateError::Platform(_) | CreateError::NeedsCache) => {
             tracing::error!(
                 activation_id = %work.activation_id,
                 %reason,

@@ -28,7 +28,7 @@ pub(crate) fn no_container(
             );
             return Some(failure(ActivationStatus::WhiskError, &text));
         }
-        AcquireError::Create(CreateError::Platform(_)) => {
+        AcquireError::Create(CreateError::Platform(_) | CreateError::NeedsCache) => {
             tracing::error!(
                 activation_id = %work.activation_id,
                 %error,

@@ -2,7 +2,7 @@
 //! sequence, composition or rule reaches.
 
 use protocol::annotations::is_feed;
-use raft_store::mistakes::{self, Regression};
+use raft_store::mistakes::{self, Mistake};
 use serde_json::Value;
 use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{auth::FeedAccess, resolved::ResolvedAction};
@@ -18,7 +18,7 @@ pub(super) fn check(job: &Job, action: &ResolvedAction, access: FeedAccess) -> R
     let stored = &action.action;
     match access {
         FeedAccess::Granted => Ok(()),
-        _ if mistakes::has(Regression::ChecksOnlyOuterRole) => Ok(()),
+        _ if mistakes::makes(Mistake::ChecksOnlyOuterRole) => Ok(()),
         FeedAccess::Denied if is_feed(&stored.annotations) || is_step_of_feed_action(job) => Err(NEEDS_ROLE),
         // The built-in action verifies a key that it is given.
         FeedAccess::NeedsKey if stored.exec.kind() == BUILTIN && is_feed(&stored.annotations) && !has_key(job) => {

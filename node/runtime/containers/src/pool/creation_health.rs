@@ -59,7 +59,7 @@ impl CreationHealth {
                 self.set(Health::Working);
             }
             None | Some(CreateError::Developer(_)) => {}
-            Some(CreateError::Platform(_)) => {
+            Some(CreateError::Platform(_) | CreateError::NeedsCache) => {
                 if kind.is_some() {
                     self.kinds.lock()[1] = kind;
                 }
@@ -150,7 +150,7 @@ impl Pools {
                     return Health::Working;
                 }
                 Ok(Err(CreateError::Developer(_))) => return Health::Working,
-                Ok(Err(CreateError::Platform(error))) => Health::Failing(error),
+                Ok(Err(error)) => Health::Failing(error.to_string()),
                 Err(_elapsed) => Health::Failing(format!("no container was created within {TRIAL_TIMEOUT:?}")),
             };
         }

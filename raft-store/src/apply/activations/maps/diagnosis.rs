@@ -24,7 +24,7 @@ use crate::{
     },
     error::StoreError,
     key_spaces::{Diagnosis, MapDiagnoses, MapItem, MapWindows},
-    mistakes::{self, Regression},
+    mistakes::{self, Mistake},
 };
 
 /// The probes of a batch that must fail before the rest may fail as a whole.
@@ -63,7 +63,7 @@ impl<S: State> MapEditor<'_, S> {
             self.resume_batch(item, diagnosis.waiting.clone());
             return false;
         }
-        let is_divisible = count > 1 && !(count == 2 && mistakes::has(Regression::KeepsPairsTogether));
+        let is_divisible = count > 1 && !(count == 2 && mistakes::makes(Mistake::KeepsPairsTogether));
         if is_divisible && !self.run.split_budget.is_spent() {
             self.push_halves(item.clone());
         } else if is_divisible && diagnosis.failed_probes < MAX_PROBES {

@@ -48,7 +48,6 @@ use crate::{
         host_cas::HOST_CAS,
     },
     built::BuildOffer,
-    disk_space::NEEDS_CACHE,
     logs::{Stream, pipes::Pipes},
     runtime::archive::{self, Format},
 };
@@ -233,7 +232,7 @@ impl AppProcess for SandboxedApp {
             None => load_without_sandbox(stores, offer, host.code.clone().into()).await?,
         };
         if build.layers.is_none() {
-            return Err(platform(NEEDS_CACHE));
+            return Err(CreateError::NeedsCache);
         }
         self.code.lock().build = build;
         Ok(())
@@ -253,7 +252,7 @@ impl AppProcess for SandboxedApp {
         let sandbox = sandbox.as_mut().ok_or_else(removed).map_err(platform)?;
         let lower_layers = self.code.lock().build.layers.clone().unwrap_or_default();
         match cache.provide(sandbox, launcher, code, lower_layers).await {
-            Ok(provided) if provided.code == PreparedCode::Inline => Err(platform(NEEDS_CACHE)),
+            Ok(provided) if provided.code == PreparedCode::Inline => Err(CreateError::NeedsCache),
             Ok(provided) => {
                 let mut held = self.code.lock();
                 held.layers = provided.layers;
