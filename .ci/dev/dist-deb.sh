@@ -30,7 +30,7 @@ adapt_to_debian() {
 
 write_control_files() {
   local script
-  for script in postinst prerm postrm; do install -m 755 "deploy/debian/$script.sh" "$tree/DEBIAN/$script"; done
+  for script in preinst postinst prerm postrm; do install -m 755 "deploy/debian/$script.sh" "$tree/DEBIAN/$script"; done
   echo /etc/whisp.toml >"$tree/DEBIAN/conffiles"
   (cd "$tree" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum >DEBIAN/md5sums)
   # Both tools read debian/control in the current directory.

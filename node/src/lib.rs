@@ -18,6 +18,7 @@
 //! | `dependents` | Finds what depends on a thing that is about to be deleted or replaced |
 //! | `hold_release` | Ends the holds that are no longer needed |
 //! | `admin` | The admin API, and the diagnosis of the cluster |
+//! | `legacy` | Migrates the data of older releases while a node starts |
 //! | `incidents` | Turns failures and the diagnosis into incidents |
 //! | `api` | The HTTP API |
 //! | `node` | Starts and stops all of the above |
@@ -42,6 +43,7 @@ mod hold_release;
 mod incidents;
 #[cfg(test)]
 mod layering;
+mod legacy;
 pub mod metrics;
 pub mod node;
 mod notifications;

@@ -39,6 +39,8 @@ impl FeatureLevel {
     pub const V7: Self = Self(7);
     /// The level of release 0.8.0.
     pub const V8: Self = Self(8);
+    /// The lowest level at which a node serves. A starting node migrates older data to it.
+    pub const OLDEST_SERVED: Self = Self::V7;
     /// The highest level that this build supports, and the level of a new cluster.
     pub const NEWEST: Self = Self::V8;
 

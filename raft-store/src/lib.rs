@@ -46,6 +46,7 @@ mod format_tests;
 mod identity;
 mod key_spaces;
 mod keys;
+pub mod legacy;
 mod log_bound;
 mod log_store;
 mod memtables;

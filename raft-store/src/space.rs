@@ -37,7 +37,7 @@ const RESERVE: u64 = 96 << 20;
 /// With more free bytes, the working space of the store cannot matter, so it is not measured.
 const PLENTY: u64 = 1 << 30;
 /// The name of the reserve file.
-const RESERVE_FILE: &str = "reserve";
+pub(crate) const RESERVE_FILE: &str = "reserve";
 
 /// The free space on the disk of the data directory.
 #[derive(Debug)]

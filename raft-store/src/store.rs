@@ -440,7 +440,7 @@ impl Group {
 }
 
 /// Locks the directory for this process. RocksDB takes its own lock too late, after the WAL has been checked.
-fn lock(dir: &Path) -> Result<File, OpenError> {
+pub(crate) fn lock(dir: &Path) -> Result<File, OpenError> {
     let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK_FILE));
     acquire(file.map_err(|source| OpenError::Io { dir: dir.to_owned(), source })?, File::try_lock, dir)
 }

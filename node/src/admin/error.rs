@@ -15,7 +15,7 @@ use super::{NodesError, Refusal};
 /// A failed admin request: 400 if the caller is at fault, otherwise 503.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub(super) struct AdminError {
+pub(crate) struct AdminError {
     is_client_error: bool,
     text: String,
 }

@@ -39,10 +39,10 @@ mod code;
 mod departures;
 pub(crate) mod disk_metric;
 mod domains;
-mod error;
+pub(crate) mod error;
 mod images;
 mod limits;
-mod nodes;
+pub(crate) mod nodes;
 mod notifications;
 mod overview;
 pub(crate) mod problems;
@@ -50,7 +50,7 @@ pub(crate) mod purge;
 mod quotas;
 mod records;
 pub(crate) mod remote;
-mod socket;
+pub(crate) mod socket;
 mod status;
 mod stop_check;
 mod throttling;
@@ -85,7 +85,7 @@ pub use self::{
     nodes::{Nodes, NodesError},
     socket::{SOCKET, connect},
 };
-pub(crate) use self::{overview::report::Reporter, socket::socket_path, status::StatusCollector};
+pub(crate) use self::{overview::report::Reporter, status::StatusCollector};
 use crate::backup;
 
 /// Maximum size of a request body.
@@ -105,6 +105,8 @@ pub(crate) struct AdminState {
     pub usage: Reports,
     pub tls: Option<tls::TlsSource>,
     pub dashboard_url: Option<String>,
+    /// Says that the data directory has a copy from before a migration.
+    pub migration_warning: Arc<dyn Fn() -> Option<String> + Send + Sync>,
     pub apps: whisp_invoke::apps::Apps,
     pub notifier: crate::notifications::Notifier,
     pub gateway: whisp_gateway::Gateway,
@@ -114,7 +116,7 @@ pub(crate) struct AdminState {
 
 impl AdminState {
     fn host_names(&self) -> whisp_gateway::hosts::HostNames {
-        self.gateway.as_ref().map(|gateway| gateway.host_names().clone()).unwrap_or_default()
+        self.gateway.host_names().clone()
     }
 }
 
@@ -241,6 +243,7 @@ async fn status(admin: Data<AdminState>) -> Answer<FullStatus> {
         timers,
         tls,
         token_warning,
+        migration_warning: (admin.migration_warning)(),
         dashboard_url: admin.dashboard_url.clone(),
         backups: backup::schedule::status(&admin.backup.groups),
         disk_usage,

@@ -175,19 +175,6 @@ impl Nodes {
         self.invoker.tasks_on(node).await.map_err(|error| NodesError::Unreachable(node, error.to_string()))
     }
 
-    /// Removes a node permanently.
-    ///
-    /// # Errors
-    /// [`NodesError::Unreachable`] if the removal needs a node that is down or would end a setting that stored data
-    /// needs, or another [`NodesError`].
-    pub async fn remove(&self, which: &WhichNode) -> Result<(), NodesError> {
-        let request = RemoveNode { node: which.node.clone(), force: false };
-        self.request_removal(&request).await.map(drop).map_err(|error| match error {
-            RemovalError::Refused { down, text } => NodesError::Unreachable(down, text),
-            RemovalError::Failed(error) => error,
-        })
-    }
-
     pub(super) async fn request_removal(&self, which: &RemoveNode) -> Result<RemovalAccepted, RemovalError> {
         let node = self.find(&which.node).map_err(RemovalError::Failed)?;
         let settings = SettingsReview::new(node);
@@ -236,17 +223,22 @@ impl Nodes {
     }
 
     pub(super) fn find(&self, name: &str) -> Result<NodeId, NodesError> {
-        let table = self.groups.node_table()?.value;
-        let number = name.parse().ok();
-        let found = table.members().filter(|entry| entry.name == name || Some(entry.node.0) == number);
-        let found: Vec<NodeId> = found.map(|entry| entry.node).collect();
-        match found[..] {
-            [] => Err(NodesError::Unknown(name.to_owned())),
-            [node] => Ok(node),
-            _ => {
-                let numbers: Vec<String> = found.iter().map(ToString::to_string).collect();
-                Err(NodesError::Ambiguous(name.to_owned(), numbers.join(" or ")))
-            }
+        find(&self.groups, name)
+    }
+}
+
+/// The member with this name or ID.
+pub(crate) fn find(groups: &Groups, name: &str) -> Result<NodeId, NodesError> {
+    let table = groups.node_table()?.value;
+    let number = name.parse().ok();
+    let found = table.members().filter(|entry| entry.name == name || Some(entry.node.0) == number);
+    let found: Vec<NodeId> = found.map(|entry| entry.node).collect();
+    match found[..] {
+        [] => Err(NodesError::Unknown(name.to_owned())),
+        [node] => Ok(node),
+        _ => {
+            let numbers: Vec<String> = found.iter().map(ToString::to_string).collect();
+            Err(NodesError::Ambiguous(name.to_owned(), numbers.join(" or ")))
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn listen(data_dir: &Path) -> io::Result<UnixListener> {
 }
 
 /// Like [`listen`], for the socket `name`.
-pub(super) fn listen_as(data_dir: &Path, name: &str) -> io::Result<UnixListener> {
+pub(crate) fn listen_as(data_dir: &Path, name: &str) -> io::Result<UnixListener> {
     let dir = File::open(data_dir)?;
     let unfinished = short(&dir).join(UNFINISHED);
     match std::fs::remove_file(&unfinished) {
@@ -58,13 +58,13 @@ pub fn connect(data_dir: &Path) -> io::Result<UnixStream> {
 }
 
 /// Like [`connect`], for the socket `name`.
-pub(super) fn connect_to(data_dir: &Path, name: &str) -> io::Result<UnixStream> {
+pub(crate) fn connect_to(data_dir: &Path, name: &str) -> io::Result<UnixStream> {
     UnixStream::connect(short(&File::open(data_dir)?).join(name))
 }
 
-/// The path of the socket, valid while `data_dir` is open.
-pub(crate) fn socket_path(data_dir: &File) -> PathBuf {
-    short(data_dir).join(SOCKET)
+/// The path of the socket `name`, valid while `data_dir` is open.
+pub(crate) fn socket_path(data_dir: &File, name: &str) -> PathBuf {
+    short(data_dir).join(name)
 }
 
 /// A short alias of `dir`, because a socket path must be shorter than 108 bytes.

@@ -58,8 +58,13 @@ impl Server for LocalServer {
         LocalNode { read_state: dev_state::read, remove_cgroups: whisp_sandbox::remove_cgroups }
     }
 
-    fn use_socket(&self, builder: ClientBuilder, data_dir: &Path) -> Result<(ClientBuilder, File), CliError> {
-        socket::configure(builder, data_dir)
+    fn use_socket(
+        &self,
+        builder: ClientBuilder,
+        data_dir: &Path,
+        route: &str,
+    ) -> Result<(ClientBuilder, File), CliError> {
+        socket::configure(builder, data_dir, route)
     }
 
     fn wait_for_socket(&self, data_dir: &Path, timeout: Duration) -> Result<(), CliError> {

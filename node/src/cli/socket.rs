@@ -13,15 +13,17 @@ use reqwest::blocking::ClientBuilder;
 use whisp_cli::SERVICE_DATA_DIR;
 
 use super::CliError;
-use crate::admin;
+use crate::{admin, legacy::REMOVAL_SOCKET};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which the command says that it is waiting for the node.
 const QUIET_WAIT: Duration = Duration::from_secs(3);
 
-pub fn configure(builder: ClientBuilder, data_dir: &Path) -> Result<(ClientBuilder, File), CliError> {
+pub fn configure(builder: ClientBuilder, data_dir: &Path, route: &str) -> Result<(ClientBuilder, File), CliError> {
+    let is_migrating = route == "/nodes/remove" && admin::socket::connect_to(data_dir, REMOVAL_SOCKET).is_ok();
+    let name = if is_migrating { REMOVAL_SOCKET } else { admin::socket::SOCKET };
     let directory = File::open(data_dir).map_err(|error| unreachable(data_dir, &error))?;
-    Ok((builder.unix_socket(admin::socket_path(&directory)).no_proxy().tls_certs_only([]), directory))
+    Ok((builder.unix_socket(admin::socket::socket_path(&directory, name)).no_proxy().tls_certs_only([]), directory))
 }
 
 pub fn wait(data_dir: &Path, timeout: Duration) -> Result<(), CliError> {

@@ -39,6 +39,7 @@ pub(super) fn start(
         token: token.clone(),
     };
     let tls_source = tls.map(|tls| tls.source.clone());
+    let copy = crate::legacy::RollbackCopy::of(&config.data_dir);
     let admin = AdminState {
         users: features.users.clone(),
         nodes,
@@ -50,6 +51,7 @@ pub(super) fn start(
         usage: features.usage.clone(),
         dashboard_url: dashboard.map(|dashboard| dashboard.url(tls_source.as_ref())),
         tls: tls_source,
+        migration_warning: Arc::new(move || copy.warning()),
         apps: features.apps.apps.clone(),
         notifier: features.notifier.clone(),
         gateway: features.gateway.clone(),

@@ -15,6 +15,8 @@ use whisp_cluster::{
         compute::{self, Readmission},
         identity_check::IdentityCheck,
     },
+    migration::MigrationError,
+    older_release,
     roster::NodeProfile,
     timing::{self, NodeTimers},
 };
@@ -24,7 +26,7 @@ use whisp_transport::{
 };
 
 use super::{NodeError, listen, threads::on};
-use crate::{admin::problems::startup::StartupReporter, config::NodeConfig};
+use crate::{admin::problems::startup::StartupReporter, config::NodeConfig, legacy::RollbackCopy};
 
 /// The node's state once its identity in the cluster is established.
 pub(super) struct Admitted {
@@ -49,7 +51,8 @@ pub(super) async fn enter(
     let configured = config.timers.configured(&config.raft);
     let store_dir = config.data_dir.join("store");
     let has_data = store_dir.exists();
-    let store = open_store(config, &store_dir)?;
+    let copy = RollbackCopy::of(&config.data_dir);
+    let store = copy.keep_before(&store_dir, || open_store(config, &store_dir))?;
     let reporter =
         StartupReporter::start(config, work.handle()).map_err(NodeError::io("cannot create the startup socket"))?;
     if let Some(token) = config.cluster.token.as_deref().filter(|_| !config.labels.role.stores_data()) {
@@ -58,6 +61,14 @@ pub(super) async fn enter(
     let identity = bootstrap::identity(&store, config.cluster.token.as_deref())?;
     let keyring = Keyring::new(&identity.token, store.tokens()?.secondary.as_deref());
     let (peers, address) = peers(config, &identity, keyring, raft, work)?;
+    older_release::announce(&peers, &store, raft.handle());
+    if let Some(me) = identity.member.as_ref().map(|member| member.node) {
+        let (peers, store) = (peers.clone(), store.clone());
+        if let Some(refusal) = on(raft, async move { older_release::find(&peers, &store, me).await }).await? {
+            copy.discard();
+            return Err(MigrationError::from(refusal).into());
+        }
+    }
     let token = identity.token.clone();
     let join = Join { ticket: identity.ticket.clone(), name: config.node_name.clone(), address: address.clone() };
     let (entered, is_bootstrapping) = {
@@ -65,8 +76,7 @@ pub(super) async fn enter(
         let (config, store, peers, address) = (Arc::clone(config), store.clone(), peers.clone(), address.clone());
         on(raft, async move {
             let (name, data_dir) = (&config.node_name, &config.data_dir);
-            let timers = config.raft.meta;
-            let candidate = Candidate { config: &config.cluster, timers, name, address, data_dir, has_data };
+            let candidate = Candidate { config: &config.cluster, name, address, data_dir, has_data };
             bootstrap::enter_or_bootstrap(candidate, profile, configured, &store, identity, &peers).await
         })
         .await?

@@ -35,6 +35,8 @@ pub enum NodeError {
     #[error(transparent)]
     Enter(#[from] EnterError),
     #[error(transparent)]
+    Migration(#[from] whisp_cluster::migration::MigrationError),
+    #[error(transparent)]
     Timers(#[from] TimersError),
     #[error(transparent)]
     Table(#[from] TableError),

@@ -46,7 +46,11 @@ use super::{
     threads::on,
 };
 use crate::{
-    admin::problems::startup::StartupReporter, api::Serving, config::NodeConfig, shared_settings::SharedSettings,
+    admin::problems::startup::StartupReporter,
+    api::Serving,
+    config::NodeConfig,
+    legacy::{Migration, RollbackCopy},
+    shared_settings::SharedSettings,
 };
 
 /// How long the founder of an empty cluster listens for the members of an earlier one before it reports ready.
@@ -177,7 +181,6 @@ pub(super) async fn join(
     loops::REJOIN.spawn(raft.handle(), state, |(readmission, groups, stop)| async move {
         stop.run_until_cancelled(readmission.run(groups)).await;
     });
-    // Before gossip starts: a live member that does not serve these calls is taken for a binary of level 1.
     groups.serve_upgrades(raft.handle());
     standing::serve(&groups, raft.handle());
     let (shards, configured) = (groups.settings().shards, config.raft.shards);
@@ -206,6 +209,8 @@ pub(super) async fn join(
     let own_code = Arc::default();
     reporter.observe(&groups);
     let entities: Arc<OnceLock<Entities>> = Arc::default();
+    let migration = Migration::new(config, &groups, reporter.waits());
+    let removals = migration.serve_removals().map_err(NodeError::io("cannot create the socket of the migration"))?;
     let begun = {
         let backlog_limit =
             backlog_limit::of(settings.follow(|config| config.activations.backlog), Arc::clone(&entities));
@@ -220,7 +225,12 @@ pub(super) async fn join(
             // Renew the lease from the start: a session without renewals expires.
             loops::READ_LEASE.spawn(runtime, groups.clone(), whisp_cluster::read_lease::keep_lease);
             loops::TIMER_MONITOR.spawn(runtime, groups.clone(), Groups::monitor_timers);
-            let lost = open_session(&groups, &records, &config, &settings, &others, &identity_check).await?;
+            let open = async {
+                identity_check.passed(&groups).await;
+                migration.run().await?;
+                open_session(&groups, &records, &config.node_name, &settings).await
+            };
+            let lost = while_member(&groups, &config, &others, &identity_check, open).await?;
             // Before anything that acts on the time. The leader that opened the session can also tell its clock.
             clocks.compared().await;
             groups.check_timers().await?;
@@ -252,7 +262,12 @@ pub(super) async fn join(
             Ok::<_, NodeError>(lost)
         }
     };
-    let lost = on(raft, begun).await?;
+    let lost = on(raft, begun).await;
+    if let Some(removals) = removals {
+        removals.stop().await;
+    }
+    let lost = lost?;
+    task::spawn_on(raft.handle(), RollbackCopy::of(&config.data_dir).discard_when_finalized(groups.clone()));
     // The new session keeps a removal that an earlier process has proposed from committing.
     let is_removed = groups.node_table()?.value.get(node).is_some_and(|entry| entry.removed);
     if !is_removed {
@@ -288,36 +303,40 @@ pub(super) async fn join(
 async fn open_session(
     groups: &Groups,
     records: &Records,
-    config: &NodeConfig,
+    node_name: &str,
     settings: &SharedSettings,
+) -> Result<u64, NodeError> {
+    tokio::select! {
+        sent = records.send_accepted() => sent?,
+        // The rest follows when its shard has a leader.
+        () = lifecycle::shards_are_late(groups) => {}
+    }
+    // The new session supersedes all in-flight work of this node's earlier processes.
+    let mut session = lifecycle::open(groups, node_name).await?;
+    loop {
+        let ready = async {
+            let lost = lifecycle::fence_earlier(groups, session, node_name).await?;
+            groups.register(node_name).await?;
+            settings.register(groups).await?;
+            Ok(lost)
+        };
+        tokio::select! {
+            biased;
+            lost = ready => return lost,
+            // The session expired during fencing or registration.
+            () = lifecycle::expired(groups) => session = lifecycle::next(groups, node_name).await?,
+        }
+    }
+}
+
+/// Runs `open`, which waits for a quorum, unless this node turns out to be no working member.
+async fn while_member(
+    groups: &Groups,
+    config: &NodeConfig,
     members: &Members,
     identity_check: &IdentityCheck,
+    open: impl Future<Output = Result<u64, NodeError>>,
 ) -> Result<u64, NodeError> {
-    let node_name = &config.node_name;
-    let open = async {
-        identity_check.passed(groups).await;
-        tokio::select! {
-            sent = records.send_accepted() => sent?,
-            // The rest follows when its shard has a leader.
-            () = lifecycle::shards_are_late(groups) => {}
-        }
-        // The new session supersedes all in-flight work of this node's earlier processes.
-        let mut session = lifecycle::open(groups, node_name).await?;
-        loop {
-            let ready = async {
-                let lost = lifecycle::fence_earlier(groups, session, node_name).await?;
-                groups.register(node_name).await?;
-                settings.register(groups).await?;
-                Ok(lost)
-            };
-            tokio::select! {
-                biased;
-                lost = ready => return lost,
-                // The session expired during fencing or registration.
-                () = lifecycle::expired(groups) => session = lifecycle::next(groups, node_name).await?,
-            }
-        }
-    };
     tokio::select! {
         opened = open => opened,
         // A removed node would otherwise wait for a leader forever.

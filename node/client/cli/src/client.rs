@@ -108,7 +108,7 @@ fn exchange(target: &Target, path: &str, body: Option<Vec<u8>>, timeout: Duratio
             (builder, base, None)
         }
         None => {
-            let (builder, directory) = local_server()?.use_socket(builder, &target.data_dir)?;
+            let (builder, directory) = local_server()?.use_socket(builder, &target.data_dir, path)?;
             (builder, "http://whisp".to_owned(), Some(directory))
         }
     };

@@ -26,8 +26,13 @@ pub trait Server: Sync {
     /// What `whisp dev` needs to run a node of its own.
     fn dev_node(&self) -> whisp_project::LocalNode;
 
-    /// Points `builder` at the admin socket in `data_dir`, for as long as the returned directory is open.
-    fn use_socket(&self, builder: ClientBuilder, data_dir: &Path) -> Result<(ClientBuilder, File), CliError>;
+    /// Points `builder` at the socket in `data_dir` that serves `route`, for as long as the returned directory is open.
+    fn use_socket(
+        &self,
+        builder: ClientBuilder,
+        data_dir: &Path,
+        route: &str,
+    ) -> Result<(ClientBuilder, File), CliError>;
 
     /// Waits up to `timeout` for a node to listen on that socket. The error says why none does.
     fn wait_for_socket(&self, data_dir: &Path, timeout: Duration) -> Result<(), CliError>;

@@ -24,6 +24,7 @@ pub fn run(target: &Target) -> Result<(), CliError> {
     let backups = full.backups.as_ref().map(render_backups).unwrap_or_default();
     let mut token = Lines(String::new());
     token.add("WARNING", full.token_warning.clone().unwrap_or_default());
+    token.add("WARNING", full.migration_warning.clone().unwrap_or_default());
     let known = full.known_problems();
     let problems = render_problems(&known);
     let status = render(&full.status, full.disk_usage.as_ref(), full.memory_usage.as_ref());

@@ -13,6 +13,7 @@
 //! | `leases` | the rules that make local reads of `meta` linearizable |
 //! | `health` | what makes a member healthy |
 //! | [`raft`] | the Raft groups of this node: proposals, reads, replication |
+//! | [`older_release`] | refusing to start beside a release that is too old |
 //! | `health_monitor` | probing links and the disk, and watching followers |
 //! | [`read_lease`] | renewing this node's lease, and expiring silent or stalled sessions |
 //! | [`sessions`] | detecting lost nodes and recovering their work |
@@ -20,6 +21,7 @@
 //! | `peer_clocks` | comparing this node's clock with those of its peers |
 //! | [`membership`] | bootstrap, the node registry, voters and shard placement |
 //! | [`upgrade`] | finalizing a rolling upgrade by raising the feature level |
+//! | [`migration`] | raising older data to the oldest level that is served |
 //! | `token` | rotating the cluster token |
 //! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
 //! | `audit` | the trail of who changed what |
@@ -44,6 +46,8 @@ mod layering;
 mod leases;
 pub mod membership;
 pub mod metrics;
+pub mod migration;
+pub mod older_release;
 pub mod peer_clocks;
 pub mod raft;
 pub mod read_lease;

@@ -27,6 +27,7 @@ use whisp_transport::peers::PeerError;
 
 use crate::{
     membership::{TableError, shard_placement},
+    older_release,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting, level::raise_data_version},
 };
 
@@ -73,7 +74,7 @@ impl Groups {
     /// The formats that `node` supports and uses.
     ///
     /// # Errors
-    /// [`PeerError::Unserved`] if it runs a binary of level 1 or is still starting.
+    /// [`PeerError::Unserved`] if it is of an older release and still starting.
     #[boxed]
     pub async fn capabilities(&self, node: NodeId, timeout: Duration) -> Result<Capabilities, PeerError> {
         if node == self.node() {
@@ -85,11 +86,9 @@ impl Groups {
     fn own_capabilities(&self) -> Capabilities {
         let hosted = self.shards().filter(|shard| self.hosted(GroupId::Shard(*shard)).is_some());
         Capabilities {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            highest: FeatureLevel::NEWEST,
-            data_version: self.store().data_version(),
             // Only `whisp status` reads this list, so an unreadable replica is left out.
             shards: hosted.filter_map(|shard| Some((shard, self.store().shard(shard).level().ok()?))).collect(),
+            ..older_release::capabilities_of(self.store())
         }
     }
 
@@ -125,7 +124,7 @@ impl Groups {
             for prepared in join_all(table.value.members().map(|member| self.prepare(member))).await {
                 prepared?;
             }
-            let error = match self.commit_level(&table).await {
+            let error = match self.commit_level(&table, FeatureLevel::NEWEST).await {
                 Ok(true) => break,
                 Ok(false) => FinalizeError::RegistryChanged,
                 Err(error) if error.may_pass() => FinalizeError::Commit(error),
@@ -136,7 +135,10 @@ impl Groups {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        join_all(self.shards().map(|shard| self.raise_shard_level(shard))).await.into_iter().collect()
+        join_all(self.shards().map(|shard| self.raise_shard_level(shard, FeatureLevel::NEWEST)))
+            .await
+            .into_iter()
+            .collect()
     }
 
     async fn check_nodes(&self, table: &NodeTable) -> Result<(), FinalizeError> {
@@ -156,7 +158,7 @@ impl Groups {
                 Ok(capabilities) if capabilities.highest >= FeatureLevel::NEWEST => None,
                 Ok(Capabilities { version, .. }) => Some(format!("node {name} runs whisp {version} (upgrade it)")),
                 Err(PeerError::Unserved(_)) => {
-                    Some(format!("node {name} runs an older version (upgrade it) or is still starting"))
+                    Some(format!("node {name} runs an older version (upgrade it) and is still starting"))
                 }
                 Err(error) => Some(format!("node {name} does not answer (start it or remove it): {error}")),
             }
@@ -186,26 +188,27 @@ impl Groups {
         prepared.map_err(|cause| FinalizeError::Prepare { name: member.name.clone(), cause })
     }
 
-    /// Commits the level unless the registry has changed since `table` was read, and applies the outcome locally.
-    async fn commit_level(&self, table: &Setting<NodeTable>) -> Result<bool, ProposeError> {
+    /// Commits `level` unless the registry has changed since `table` was read, and applies the outcome locally.
+    pub(crate) async fn commit_level(
+        &self,
+        table: &Setting<NodeTable>,
+        level: FeatureLevel,
+    ) -> Result<bool, ProposeError> {
         let txn = MetaTxn {
             conditions: vec![Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), table.revision)],
             // Rewriting the registry makes a concurrent admission conflict and check the level again.
-            ops: vec![
-                put_setting(NodeTable::SETTING, &table.value),
-                put_setting(FeatureLevel::SETTING, &FeatureLevel::NEWEST),
-            ],
+            ops: vec![put_setting(NodeTable::SETTING, &table.value), put_setting(FeatureLevel::SETTING, &level)],
         };
         let committed = matches!(self.propose_meta(MetaCommand::Write(txn)).await?, MetaReply::Written { .. });
         if committed {
-            tracing::info!(level = %FeatureLevel::NEWEST, "raised the cluster's feature level");
+            tracing::info!(%level, "raised the cluster's feature level");
         }
         self.up_to_date(PROPOSE_TIMEOUT).await?;
         Ok(committed)
     }
 
-    async fn raise_shard_level(&self, shard: ShardId) -> Result<(), FinalizeError> {
-        let raised = self.insist_shard(shard, ShardOp::RaiseLevel(FeatureLevel::NEWEST));
+    pub(crate) async fn raise_shard_level(&self, shard: ShardId, level: FeatureLevel) -> Result<(), FinalizeError> {
+        let raised = self.insist_shard(shard, ShardOp::RaiseLevel(level));
         let raised = tokio::time::timeout(COMMIT_TIMEOUT, raised).await;
         let raised = raised.unwrap_or_else(|_| Err(ProposeError::NotLeader("the shard has no quorum".to_owned())));
         raised.map(drop).map_err(|error| FinalizeError::Shard(shard, error))

@@ -37,6 +37,9 @@ pub struct FullStatus {
     /// Present during a rotation of the cluster token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_warning: Option<String>,
+    /// Present while the node keeps its data from before a migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration_warning: Option<String>,
     /// `None` if the dashboard is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dashboard_url: Option<String>,

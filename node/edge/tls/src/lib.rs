@@ -42,6 +42,7 @@ pub use self::{
     authority::authority_certificate,
     config::{AcmeConfig, CertificateFiles, ExternalAccount, TlsConfig, TlsOptions, host_name},
     error::TlsError,
+    names::are_labels_certifiable,
 };
 use self::{cluster::Cluster, files::Files, managed::Managed, served::Served};
 

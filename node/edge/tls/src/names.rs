@@ -92,7 +92,7 @@ pub(crate) fn is_certifiable(acme: &AcmeConfig, name: &str) -> bool {
     is_public_name || !is_public_ca
 }
 
-pub(crate) fn are_labels_certifiable(acme: &AcmeConfig, apps_domain: &str) -> bool {
+pub fn are_labels_certifiable(acme: &AcmeConfig, apps_domain: &str) -> bool {
     top_level_domain(apps_domain) != "localhost" && is_certifiable(acme, apps_domain)
 }
 

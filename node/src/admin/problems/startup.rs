@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{io::AsyncWriteExt, net::UnixListener, runtime::Handle, task::JoinHandle};
 use whisp_admin_api::{Problem, Severity};
 use whisp_base::task;
@@ -25,10 +26,31 @@ const TOKEN_REFUSED: &str = "token_refused";
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REPORT: u64 = 1 << 20;
 
+/// Why the migration of older data does not proceed.
+#[derive(Clone, Default)]
+pub(crate) struct MigrationWaits(Arc<Mutex<Vec<String>>>);
+
+impl MigrationWaits {
+    pub fn set(&self, reasons: Vec<String>) {
+        let earlier = std::mem::replace(&mut *self.0.lock(), reasons.clone());
+        if let Some(Problem { message, fix, .. }) = self.problem().filter(|_| earlier != reasons) {
+            tracing::warn!("{message}; {fix}");
+        }
+    }
+
+    fn problem(&self) -> Option<Problem> {
+        let reasons = self.0.lock().join(", and ");
+        let message = format!("the data of an older release is migrated once all members run, but {reasons}");
+        let fix = "start each node with this release, or give up a lost one with `whisp node remove NAME` on a node that runs";
+        (!reasons.is_empty()).then(|| Problem::new(STARTING, Severity::Error, message, fix))
+    }
+}
+
 /// Serves the socket until it is dropped.
 pub(crate) struct StartupReporter {
     data_dir: PathBuf,
     groups: Arc<OnceLock<Groups>>,
+    waits: MigrationWaits,
     server: JoinHandle<()>,
 }
 
@@ -37,9 +59,13 @@ impl StartupReporter {
     pub fn start(config: &NodeConfig, runtime: &Handle) -> io::Result<Self> {
         let _runtime = runtime.enter();
         let listener = UnixListener::from_std(socket::listen_as(&config.data_dir, SOCKET)?)?;
-        let groups = Arc::default();
-        let server = task::spawn_on(runtime, serve(listener, Arc::clone(&groups), config.cluster.join.join(", ")));
-        Ok(Self { data_dir: config.data_dir.clone(), groups, server })
+        let (groups, waits, seeds) = (Arc::default(), MigrationWaits::default(), config.cluster.join.join(", "));
+        let server = task::spawn_on(runtime, serve(listener, Arc::clone(&groups), waits.clone(), seeds));
+        Ok(Self { data_dir: config.data_dir.clone(), groups, waits, server })
+    }
+
+    pub fn waits(&self) -> MigrationWaits {
+        self.waits.clone()
     }
 
     /// Includes the problems of members and quorums from now on.
@@ -64,14 +90,14 @@ pub(crate) fn read(data_dir: &Path) -> Option<Vec<Problem>> {
     serde_json::from_reader(BufReader::new(stream.take(MAX_REPORT))).ok()
 }
 
-async fn serve(listener: UnixListener, groups: Arc<OnceLock<Groups>>, seeds: String) {
+async fn serve(listener: UnixListener, groups: Arc<OnceLock<Groups>>, waits: MigrationWaits, seeds: String) {
     loop {
         let mut stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => return tracing::warn!(%error, "failed to accept a connection on the startup socket"),
         };
         let problems = match groups.get() {
-            Some(groups) => of_member(groups).await,
+            Some(groups) => waits.problem().into_iter().chain(of_member(groups).await).collect(),
             None if seeds.is_empty() => vec![starting()],
             None => vec![joining(&seeds)],
         };

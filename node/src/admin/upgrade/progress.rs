@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use protocol::{NodeId, level::FeatureLevel};
 use whisp_admin_api::{MemberVersion, NextStep, UpgradeProgress};
-use whisp_transport::peers::PeerError;
 
 use crate::admin::{Nodes, NodesError};
 
@@ -31,10 +30,6 @@ pub(crate) async fn collect(nodes: &Nodes) -> Result<UpgradeProgress, NodesError
                 shards: answer.shards,
                 ..silent
             },
-            // Above level 1, a member that does not serve the call can only be restarting.
-            Err(PeerError::Unserved(_)) if level == FeatureLevel::V1 => {
-                MemberVersion { highest_level: Some(level), data_version: Some(level), ..silent }
-            }
             Err(_) => silent,
         }
     });

@@ -21,18 +21,19 @@ use protocol::{
         level::{Admission, GetCapabilities, VersionedJoin},
     },
 };
-use raft_store::{Identity, Member, Store, Timers};
+use raft_store::{Identity, Member, Store};
 use whisp_base::task::{self, boxed};
 use whisp_transport::peers::{Introduction, PeerError, Peers};
 
-use super::{admission::ProfiledJoin, identity_check, profile, tokens};
+use super::{admission::ProfiledJoin, identity_check, tokens};
 pub use crate::entered::Entered;
 use crate::{
     config::Cluster,
     data_key::{DataKey, DataKeyError},
+    older_release::OlderRelease,
     raft::{group, level::raise_data_version},
     read_lease::timers::TimersError,
-    roster::{NodeProfile, NodeRole, Roster},
+    roster::NodeProfile,
     timing::{Configured, startup},
 };
 
@@ -106,8 +107,6 @@ pub fn founder(cluster_id: String) -> Member {
 /// A node that is about to create or join a cluster.
 pub struct Candidate<'a> {
     pub config: &'a Cluster,
-    /// Raft timers of `meta`.
-    pub timers: Timers,
     pub name: &'a str,
     /// Advertised address.
     pub address: String,
@@ -117,38 +116,11 @@ pub struct Candidate<'a> {
     pub has_data: bool,
 }
 
-/// Finds this node's cluster, however long that takes.
+/// Finds this node's cluster, however long that takes. The flag says whether this node has just agreed with other new
+/// nodes to bootstrap the cluster.
 ///
 /// # Errors
 /// [`EnterError`] for permanent failures only.
-pub async fn enter(
-    candidate: Candidate<'_>,
-    store: &Store,
-    identity: Identity,
-    peers: &Peers,
-) -> Result<Entered, EnterError> {
-    let timers = Configured::new(Some(candidate.timers), None);
-    enter_with(candidate, timers, store, identity, peers).await
-}
-
-/// Like [`enter`], with `timers` in place of [`Candidate::timers`], so that the node can adopt those of its cluster.
-///
-/// # Errors
-/// As [`enter`].
-#[boxed]
-pub async fn enter_with<'a>(
-    candidate: Candidate<'a>,
-    timers: Configured,
-    store: &'a Store,
-    identity: Identity,
-    peers: &Peers,
-) -> Result<Entered, EnterError> {
-    enter_or_bootstrap(candidate, NodeProfile::default(), timers, store, identity, peers)
-        .await
-        .map(|(entered, _)| entered)
-}
-
-/// Like [`enter_with`]. The flag says whether this node has just agreed with other new nodes to bootstrap the cluster.
 #[boxed]
 pub async fn enter_or_bootstrap<'a>(
     candidate: Candidate<'a>,
@@ -158,7 +130,7 @@ pub async fn enter_or_bootstrap<'a>(
     identity: Identity,
     peers: &Peers,
 ) -> Result<(Entered, bool), EnterError> {
-    let Candidate { config, name, address, data_dir, has_data, .. } = candidate;
+    let Candidate { config, name, address, data_dir, has_data } = candidate;
     let join = Join { ticket: identity.ticket.clone(), name: name.to_owned(), address };
     let request = VersionedJoin { join, highest: FeatureLevel::NEWEST };
     let call = ProfiledJoin { request, profile, node: identity.member.as_ref().map(|member| member.node) };
@@ -203,35 +175,22 @@ pub(super) async fn join_again(
     Ok(())
 }
 
-/// Asks the member at `address` to admit this node, with the newest call that it serves. The outer error is permanent.
+/// Asks the member at `address` to admit this node, if it serves a level that this node does. The outer error is permanent.
 async fn request_admission(
     peers: &Peers,
     address: &str,
     call: &ProfiledJoin,
 ) -> Result<Result<Admission, PeerError>, EnterError> {
-    let unserved = match peers.call_address(address, call, JOIN_TIMEOUT).await {
-        Ok(answer) => return answer.map(Ok).map_err(EnterError::Refused),
-        Err(error @ PeerError::Unserved(_)) => error,
+    match peers.call_address(address, &GetCapabilities, ASK_TIMEOUT).await {
+        Ok(member) if member.highest < FeatureLevel::NEWEST && member.data_version < FeatureLevel::OLDEST_SERVED => {
+            return Err(EnterError::Refused(OlderRelease(address.to_owned()).to_string()));
+        }
+        Ok(_) => {}
         Err(error) => return Ok(Err(error)),
-    };
-    let highest = match peers.call_address(address, &GetCapabilities, ASK_TIMEOUT).await {
-        Ok(capabilities) if capabilities.highest < Roster::LEVEL => capabilities.highest,
-        Err(PeerError::Unserved(_)) if call.profile.labels.role == NodeRole::All => FeatureLevel::V1,
-        // The member is still starting.
-        _ => return Ok(Err(unserved)),
-    };
-    profile::check_level(call.profile.labels.role, highest).map_err(EnterError::Refused)?;
-    Ok(request_without_profile(peers, address, &call.request).await)
-}
-
-/// A member of level 1 knows only the unversioned call.
-async fn request_without_profile(peers: &Peers, address: &str, call: &VersionedJoin) -> Result<Admission, PeerError> {
+    }
     match peers.call_address(address, call, JOIN_TIMEOUT).await {
-        Err(PeerError::Unserved(_)) => Ok(match peers.call_address(address, &call.join, JOIN_TIMEOUT).await? {
-            Ok(joined) => Admission::Admitted { joined, level: FeatureLevel::V1 },
-            Err(cause) => Admission::Failed(cause),
-        }),
-        answer => answer,
+        Ok(answer) => answer.map(Ok).map_err(EnterError::Refused),
+        Err(error) => Ok(Err(error)),
     }
 }
 
