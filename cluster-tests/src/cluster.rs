@@ -188,6 +188,15 @@ impl Cluster {
         Self { nodes: vec![node], shards: SHARDS, program, like, places }
     }
 
+    /// Nodes on loopback that know each other's addresses, and that the test fills and starts. Tests act with `key`.
+    pub fn stopped(program: PathBuf, size: usize, like: Options, key: &str) -> Self {
+        let places: Vec<Place> = (0..size).map(|_| Place::on_loopback()).collect();
+        let new = |number| TestNode::new(program.clone(), options(&like, number, &places, 0));
+        let mut nodes: Vec<TestNode> = (0..size).map(new).collect();
+        nodes.iter_mut().for_each(|node| node.use_key(key));
+        Self { nodes, shards: SHARDS, program, like, places }
+    }
+
     /// Starts one more node on loopback, which joins through the others.
     ///
     /// # Panics

@@ -1,4 +1,4 @@
-// The state browser. The node allows 1 MB of state, or with `input.isBelowLevel3` none.
+// The state browser. The node allows 1 MB of state.
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
 
@@ -149,15 +149,9 @@ async function roles({ page, open, api, screenshot }) {
 }
 
 require('./harness').run(async (tools) => {
-  const { page, open, url, key, input } = tools;
+  const { page, open, url, key } = tools;
   await open('/state');
   await signIn(page, key);
-  if (input.isBelowLevel3) {
-    await page.getByText('Not available yet').waitFor();
-    await page.getByText('State needs feature level 3').waitFor();
-    assert.ok(await page.getByRole('button', { name: 'New key' }).isDisabled());
-    return;
-  }
   async function send(method, path, body) {
     const headers = { Authorization: `Basic ${btoa(key)}` };
     const response = await fetch(new URL(`${CONTAINER}/data/${path}`, url), { method, headers, body });

@@ -13,8 +13,6 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::upgrade::{fixture::Fixture, work};
-
 const PYTHON: &str = "python:default";
 const CRUNCH: &str = "import time
 def main(args):
@@ -141,24 +139,6 @@ fn one_command_cancels_a_batch_of_several_pages_and_no_other_work() {
     wait::until(TIMEOUT, "one call to remain", || active().as_array().unwrap().len() == 1);
     assert_eq!(active()[0]["name"], "other");
     assert!(user.run(&["activation", "cancel", "--all", "batch"]).stderr.contains("nothing to cancel"));
-}
-
-#[test]
-fn a_cap_applies_from_finalize_which_lists_its_action() {
-    let node = Fixture::of_level(4).start_on_data_dir();
-    // The fixture's own work would occupy all of the node's memory.
-    work::open_gate(&node);
-    let api = node.api();
-    let action =
-        json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "limits": { "instances": 1, "memory": 128 } });
-    api.put("/actions/capped", &action).expect(200);
-    (0..2).for_each(|_| drop(api.fire("capped", &json!({ "simulate": { "then": "hang" } }))));
-    wait::until(TIMEOUT, "two calls at once", || node.busy("capped") == 2);
-
-    let summary = node.command(&["cluster", "finalize", "--yes"]);
-    assert!(summary.contains("tester/capped"), "{summary}");
-    api.fire("capped", &json!({}));
-    wait_for_reason(&node, "capped: The action waits because its limit `instances`");
 }
 
 #[test]

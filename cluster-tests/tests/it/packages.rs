@@ -1,7 +1,7 @@
 //! `./dev dist`, and its tarball and Debian package in a fresh Debian root.
 
 pub mod debian;
-mod restart;
+pub(crate) mod restart;
 mod slow;
 
 use std::{

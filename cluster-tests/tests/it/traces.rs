@@ -149,10 +149,6 @@ mod cluster {
 
 mod slow {
     use super::*;
-    use crate::{
-        cluster::timers::restart_with,
-        upgrade::fixture::{self, Fixture},
-    };
 
     #[test]
     fn a_trace_follows_work_between_this_build_and_the_previous_release() {
@@ -181,17 +177,5 @@ mod slow {
             let call = format!("{ACTIONS}@n1[tester/report@n2[]]");
             assert_eq!(tree(&spans, CALLER_SPAN), format!("{call}, {call}"));
         }
-    }
-
-    /// A binary of level 1 would show the trace context as part of the transaction ID.
-    #[test]
-    fn activations_are_not_traced_at_level_1() {
-        let Some(collector) = Rotel::start() else { return };
-        let mut node = Fixture::committed().start_on_data_dir();
-        restart_with(&mut node, &format!("{}{}", fixture::CONFIG, tracing(&collector)));
-        in_trace(&node.api(), 1, "01").invoke("page", &json!({})).expect(200);
-        node.stop();
-        let spans = collector.wait_for("Trace ID", &trace_id(1), 1);
-        assert_eq!(tree(&spans, CALLER_SPAN), format!("{ACTIONS}@node-under-test[]"));
     }
 }

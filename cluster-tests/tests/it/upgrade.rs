@@ -3,25 +3,24 @@
 mod closed;
 mod deployments;
 pub(crate) mod fixture;
-mod hosts;
 mod level_1;
 mod level_2;
-pub(crate) mod level_3;
+mod level_3;
 mod level_4;
 mod level_5;
 mod level_6;
 mod level_7;
 mod load;
 mod maps;
-mod processes;
+mod migration;
 mod shop;
 mod slow;
 mod state;
 mod tasks;
 mod team;
-mod tls;
+mod three_nodes;
 mod tunnels;
-pub(crate) mod work;
+mod work;
 
 use std::{
     fs::File,
@@ -45,6 +44,8 @@ use crate::cluster::timers::{restart_with, wait_for_timers};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const NEWEST: u32 = FeatureLevel::NEWEST.0;
+/// The level to which a starting node migrates older data.
+const MIGRATED: u32 = FeatureLevel::OLDEST_SERVED.0;
 /// The URL of the web action `page`.
 const WEB_PATH: &str = "//api/v1/web/tester/default/page.json";
 

@@ -16,7 +16,7 @@ use cluster_tests::{
     proc, wait,
 };
 use protocol::large_file::{CHUNK_SIZE, ChunkHash, LargeFile};
-use serde_json::{Value, json};
+use serde_json::json;
 use zip::{CompressionMethod, ZipWriter, write::SimpleFileOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -130,31 +130,6 @@ mod cluster {
                 deploy(&node.api(), "a", file).expect(200);
                 assert_readable(&node.api(), file);
             }
-        }
-
-        #[test]
-        fn uploads_wait_for_finalize() {
-            let Some(previous) = std::env::var_os("WHISP_PREVIOUS_BIN").filter(|path| fs::exists(path).unwrap()) else {
-                return whisp_testkit::skip("the previous release is not built; run `./dev build --previous`");
-            };
-            let mut cluster = crate::upgrade::level_3::start_cluster(previous.into(), 3, with_config(RELAXED));
-            let mut file = LargeFile::default();
-            file.push(b"model");
-            for index in 0..3 {
-                cluster.nodes[index].stop();
-                cluster.nodes[index].set_program(program());
-                cluster.nodes[index].start_again();
-                cluster.settle();
-                assert_eq!(send(&cluster.nodes[index], b"model"), 400);
-                assert!(deploy(&cluster.nodes[index].api(), "a", &file).expect(400).to_string().contains("finalize"));
-                let exec = json!({ "kind": "blackbox", "image": format!("uploaded.invalid/amd64:{}", "0".repeat(64)) });
-                let refusal = cluster.nodes[index].api().put("/actions/image", &json!({ "exec": exec })).expect(400);
-                assert!(refusal.to_string().contains("finalize"), "{refusal}");
-            }
-            cluster.nodes[0].command(&["cluster", "finalize", "--yes"]);
-            assert_eq!(send(&cluster.nodes[0], b"model"), 204);
-            deploy(&cluster.nodes[1].api(), "a", &file).expect(200);
-            assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
         }
     }
 }

@@ -54,39 +54,4 @@ mod slow {
         cluster.nodes[1].command(&["cluster", "verify"]);
         assert!(contents() == intact);
     }
-
-    #[test]
-    fn layers_and_toolchains_wait_for_finalize_and_earlier_builds_run_throughout() {
-        let Some(previous) = std::env::var_os("WHISP_PREVIOUS_BIN").filter(|binary| fs::exists(binary).unwrap()) else {
-            return whisp_testkit::skip("the previous release is not built; run `./dev build --previous`");
-        };
-        let channel = channel();
-        let upgrade = |node: &mut TestNode| {
-            node.stop();
-            node.set_program(program());
-            node.configure(&options(&channel.config()).config);
-            node.start_again();
-        };
-        let mut cluster = crate::upgrade::level_3::start_cluster(previous.into(), 3, options(""));
-        let api = api_of(&cluster.nodes[0]);
-        build(&api, "old?", &Project::new(&api, "1.0.0").action("old"));
-
-        upgrade(&mut cluster.nodes[0]);
-        cluster.settle();
-        let api = api_of(&cluster.nodes[0]);
-        let project = Project::new(&api, "1.0.0");
-        assert_eq!(project.deploy(&api, "mixed").layer, None);
-        let project = project.with_downloaded_node();
-        build(&api, "shop?", &project.app("mixed"));
-        assert_serves(&cluster.nodes[1], ["mixed", "1.0.0", "host"]);
-        assert_serves(&cluster.nodes[0], ["mixed", "1.0.0", "host"]);
-        assert_eq!(cluster.nodes[0].different_copies(), [Value::Null; 0]);
-
-        cluster.nodes[1..].iter_mut().for_each(upgrade);
-        cluster.settle();
-        cluster.nodes[0].command(&["cluster", "finalize", "--yes"]);
-        assert_runs(&api, "old", ["old", "1.0.0", "host"]);
-        wait_for_blobs(&cluster.nodes[2], &project.deploy(&api, "new"));
-        assert_serves(&cluster.nodes[2], ["new", "1.0.0", DOWNLOADED]);
-    }
 }

@@ -71,11 +71,9 @@ mod cluster {
     use super::*;
 
     #[test]
-    fn an_upgraded_cluster_gets_the_catalog_when_it_is_finalized() {
-        let mut cluster = Fixture::committed().start_cluster();
+    fn a_migrated_cluster_gets_the_catalog() {
+        let mut cluster = Fixture::of_level(1).start_cluster();
         cluster.join();
-        assert_eq!(packages(&cluster.nodes[1].api()), "");
-        cluster.nodes[0].command(&["cluster", "finalize", "--yes"]);
         let arguments = json!({ "n": 1 });
         for node in &cluster.nodes {
             wait::until(TIMEOUT, "the catalog", || packages(&node.api()) == PACKAGES);

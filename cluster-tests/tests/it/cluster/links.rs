@@ -11,21 +11,11 @@ use cluster_tests::{
 use serde_json::json;
 
 use super::fixture::*;
-use crate::{state, upgrade::fixture::Fixture};
+use crate::state;
 
 /// Three voters, and a compute node on each further host. Only the first of those has the tag of the action `tagged`.
 fn start(network: &Network) -> Cluster {
     add_compute_nodes(Cluster::start_on(network, program(), 3, with_config(RELAXED)), network)
-}
-
-/// The same, before the upgrade from level 6 is finalized.
-fn start_unfinalized(network: &Network) -> Cluster {
-    let options = with_config(&format!("activations.retention = '7d'\n{RELAXED}"));
-    let mut cluster = Fixture::of_level(6).opened_with(options).start_cluster_on(&network.hosts()[0]);
-    cluster.shards = cluster.nodes[0].status()["preferred_leaders"].as_object().unwrap().len();
-    network.hosts()[1..3].iter().for_each(|host| cluster.launch_on(host).wait_ready());
-    cluster.settle();
-    add_compute_nodes(cluster, network)
 }
 
 fn add_compute_nodes(mut cluster: Cluster, network: &Network) -> Cluster {
@@ -92,39 +82,6 @@ fn a_ready_node_serves_writes_through_a_peer_that_reaches_the_leaders() {
             assert_eq!(api.record(accepted["activationId"].as_str().unwrap(), TIMEOUT)["response"]["success"], true);
             assert_eq!(readiness(node)[0], 200);
         }
-    });
-}
-
-/// A holder of the previous release would send no write on a detour.
-#[test]
-fn an_unfinalized_shard_takes_ordered_work_back_if_no_leader_would_reach_every_node() {
-    machine::own(|| {
-        let network = Network::new(5);
-        let cluster = start_unfinalized(&network);
-        // The holder must keep its link to the leader of `meta`, or its session would expire for lack of heartbeats.
-        let meta = cluster.leader_of("meta").unwrap();
-        let leader_for = |user: &str| cluster.leader_of(&cluster.shard_of(user)).unwrap();
-        let user = (0..).map(|number| format!("tenant{number}")).find(|user| leader_for(user) != meta).unwrap();
-        let (leader, holder) = (leader_for(&user), &cluster.nodes[3]);
-        let key = cluster.nodes[0].create_user(&user);
-        let api = Api::new(cluster.nodes[meta].address(), &key);
-        put_tagged(&api, false);
-        let ordered = api.with_header("x-whisp-ordering-key", "k");
-        let first = ordered.fire("tagged", &json!({ "simulate": { "after_ms": 50_000 } }));
-        let second = ordered.fire("tagged", &json!({}));
-        wait::until(TIMEOUT, "the first start", || api.get("/active-activations").text.contains("running"));
-
-        (0..3).for_each(|voter| cut(&network, voter, if voter == leader { 3 } else { 4 }));
-        let lost = api.record(&first, TIMEOUT);
-        assert_eq!(lost["response"]["result"]["error"], "The node 'n4' was lost while it ran this activation.");
-        assert_eq!(api.record(&second, TIMEOUT)["response"]["success"], true);
-        assert!(cluster.nodes[leader].log().contains("unreachable node that held work"));
-        wait::until(TIMEOUT, "the holder to be unhealthy", || readiness(holder) == [200, 503]);
-
-        network.heal();
-        wait::until(TIMEOUT, "the holder to recover", || readiness(holder) == [200, 200]);
-        let third = Api::new(holder.address(), &key).fire("tagged", &json!({}));
-        assert_eq!(api.record(&third, TIMEOUT)["response"]["success"], true);
     });
 }
 

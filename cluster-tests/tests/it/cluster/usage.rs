@@ -3,13 +3,13 @@
 use cluster_tests::{client::Api, cluster::Cluster, node::program};
 use serde_json::{Value, json};
 
-use crate::{state::at, upgrade::fixture::Fixture};
+use crate::state::at;
 
 const CSV_HEADER: &str = "namespace,activations,failures,cold_starts,duration_ms,billed_ms,gb_seconds,cost";
 
 #[test]
-fn reports_show_stored_state_from_level_3() {
-    let mut cluster = Cluster::start(program(), 3);
+fn reports_show_stored_state() {
+    let cluster = Cluster::start(program(), 3);
     let first = &cluster.nodes[0];
     let [former, emptied] = ["former", "emptied"].map(|name| Api::new(first.address(), &first.create_user(name)));
     for (api, key) in [(&first.api(), "a"), (&first.api(), "bb"), (&former, "c"), (&emptied, "d")] {
@@ -29,11 +29,4 @@ fn reports_show_stored_state_from_level_3() {
     let table = first.command(&["usage", "tester"]);
     assert!(table.ends_with("NAMESPACE  STATE KEYS  STATE BYTES\ntester              2          137"), "{table}");
     assert_eq!(first.command(&["usage", "--csv", "--by", "namespace"]), CSV_HEADER);
-    cluster.nodes.clear();
-
-    let older = Fixture::of_level(2).start_on_data_dir();
-    let operators: Value = serde_json::from_str(&older.command(&["usage", "--json"])).unwrap();
-    for report in [operators, older.api().get("/usage").expect(200)] {
-        assert!(report["rows"].is_array() && report.get("state").is_none(), "{report}");
-    }
 }

@@ -181,24 +181,7 @@ mod slow {
     use whisp_testkit::skip;
 
     use super::*;
-    use crate::{
-        clients::{User, stdout},
-        upgrade::fixture::Fixture,
-    };
-
-    #[test]
-    fn only_the_standard_dialect_waits_for_feature_level_3() {
-        let node = Fixture::of_level(2).start_on_data_dir();
-        let feed = TestFeed::create(&node, "tick", "alarms/alarm", &json!({ "cron": "@yearly" }));
-        let standard = json!({ "cron": "0 0 25 12 *", "cronDialect": "standard" });
-        for event in ["CREATE", "UPDATE"] {
-            let error = feed.fails(event, &standard);
-            assert!(error.starts_with("cronDialect standard needs feature level 3"), "{error}");
-        }
-        assert_eq!(feed.read()["config"]["cron"], "@yearly");
-        node.command(&["cluster", "finalize", "--yes"]);
-        feed.succeeds("UPDATE", &standard);
-    }
+    use crate::clients::{User, stdout};
 
     const MANIFEST: &str = "
 service: clock

@@ -1,4 +1,4 @@
-//! The package's `postinst` during an upgrade, with real nodes and a stand-in for systemd.
+//! The package's `preinst` and `postinst` during an upgrade, with real nodes and a stand-in for systemd.
 
 use std::{
     fs,
@@ -30,6 +30,7 @@ mod cluster {
         let mut cluster = Cluster::start(program(), 3);
         let upgrade = Upgrade::of(&cluster.nodes[0], 60);
         assert!(upgrade.has_restarted && upgrade.has_succeeded && !upgrade.output.contains("Warning"), "{upgrade:?}");
+        assert!(Upgrade::prepare(&cluster.nodes[0]).has_succeeded);
 
         cluster.nodes[2].kill();
         let upgrade = Upgrade::of(&cluster.nodes[0], 1);
@@ -81,10 +82,10 @@ fn an_upgrade_refuses_a_wait_that_is_not_a_number() {
 }
 
 #[derive(Debug)]
-struct Upgrade {
-    has_succeeded: bool,
+pub(crate) struct Upgrade {
+    pub has_succeeded: bool,
     has_restarted: bool,
-    output: String,
+    pub output: String,
 }
 
 impl Upgrade {
@@ -92,9 +93,18 @@ impl Upgrade {
         Self::run(node.pid(), &wait_seconds.to_string(), Path::new("/nonexistent"))
     }
 
+    /// Runs `preinst`, while the release of `node` is installed.
+    pub fn prepare(node: &TestNode) -> Self {
+        Self::run_script(["preinst", "upgrade"], node.program(), node.pid(), "0", Path::new("/nonexistent"))
+    }
+
+    fn run(pid: i32, wait: &str, installed: &Path) -> Self {
+        Self::run_script(["postinst", "configure"], &program(), pid, wait, installed)
+    }
+
     /// Runs a copy of the script whose paths lie in a temporary directory, as if the service had the process `pid` and
     /// the package had installed the file `installed`.
-    fn run(pid: i32, wait: &str, installed: &Path) -> Self {
+    fn run_script([name, step]: [&str; 2], client: &Path, pid: i32, wait: &str, installed: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().to_str().unwrap();
         for (name, body) in COMMANDS {
@@ -102,13 +112,13 @@ impl Upgrade {
             fs::write(&file, format!("#!/bin/sh\n{body}\n")).unwrap();
             fs::set_permissions(file, fs::Permissions::from_mode(0o755)).unwrap();
         }
-        symlink(program(), directory.path().join("whisp")).unwrap();
-        let script = fs::read_to_string(repository("deploy/debian/postinst.sh")).unwrap();
+        symlink(client, directory.path().join("whisp")).unwrap();
+        let script = fs::read_to_string(repository(&format!("deploy/debian/{name}.sh"))).unwrap();
         let script = script.replace("/run/systemd/system", root).replace("/var/lib/whisp", root);
         let script = script.replace("/usr/bin/whisp", installed.to_str().unwrap());
 
         let mut command = Command::new("sh");
-        command.args(["-c", &script, "postinst", "configure", "0.6.0"]).env_clear();
+        command.args(["-c", &script, name, step, "0.6.0"]).env_clear();
         command.env("PATH", format!("{root}:/usr/bin:/bin")).env("ROOT", root).env("NODE_PID", pid.to_string());
         let output = command.env("WHISP_RESTART_WAIT", wait).output().unwrap();
         Self {

@@ -2,7 +2,9 @@
 
 use std::{
     io::{Read, Write},
-    os::unix::net::UnixStream,
+    os::{fd::FromRawFd, unix::net::UnixStream},
+    process::Stdio,
+    ptr,
 };
 
 use super::*;
@@ -29,6 +31,29 @@ fn finalize_like_the_previous_client(node: &TestNode) -> String {
     write!(socket, "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).expect("a write");
     socket.read_to_string(&mut response).expect("a response");
     response
+}
+
+/// Runs `whisp cluster finalize` on a terminal, calls `meanwhile` at the prompt and types `answer`. Returns what was
+/// shown up to the prompt, and the rest.
+fn finalize_on_terminal(node: &TestNode, meanwhile: impl FnOnce(), answer: &str) -> (String, Output) {
+    let (mut keyboard, mut terminal) = (0, 0);
+    // SAFETY: `openpty` writes two new descriptors, which the files then own. The other arguments may be null.
+    let (mut keyboard, terminal) = unsafe {
+        assert_eq!(libc::openpty(&raw mut keyboard, &raw mut terminal, ptr::null_mut(), ptr::null(), ptr::null()), 0);
+        (File::from_raw_fd(keyboard), File::from_raw_fd(terminal))
+    };
+    let mut command = Command::new(current());
+    command.args(["cluster", "finalize", "--data-dir"]).arg(node.data_dir());
+    let mut child = command.stdin(terminal).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("whisp runs");
+    let (mut shown, mut byte) = (String::new(), [0]);
+    while !shown.ends_with("[y/N] ") {
+        let read = child.stderr.as_mut().expect("a pipe").read_exact(&mut byte);
+        read.unwrap_or_else(|_| panic!("no prompt after: {shown}"));
+        shown.push(byte[0].into());
+    }
+    meanwhile();
+    writeln!(keyboard, "{answer}").expect("the terminal is open");
+    (shown, child.wait_with_output().expect("whisp exits"))
 }
 
 #[test]
@@ -60,7 +85,15 @@ fn finalize_lists_the_addresses_that_close_and_a_new_policy_waits_for_it() {
     protect(&api, "site", with_secret).expect(200);
     assert_eq!([claim("site"), claim("second")], [200, 400]);
     let reseller = Api::new(node.address(), &node.create_user("reseller"));
-    protect(&reseller, "guarded", json!({})).expect(200);
+    let add_policy = || _ = protect(&reseller, "guarded", json!({})).expect(200);
+
+    println!("the prompt finalizes only the list that was approved");
+    for answer in ["", "no"] {
+        assert_refused(&finalize_on_terminal(&node, || {}, answer).1, "nothing was changed");
+    }
+    let (shown, output) = finalize_on_terminal(&node, add_policy, "y");
+    assert!(shown.contains("site.localhost") && !shown.contains("reseller"), "{shown}");
+    assert_refused(&output, "has changed");
 
     println!("an existing policy can be deployed again, and closes nothing yet");
     require(json!(false));

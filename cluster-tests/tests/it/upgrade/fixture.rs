@@ -49,24 +49,9 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// The fixture of level 1, which refuses every feature that needs `whisp cluster finalize`.
-    pub fn committed() -> Self {
-        Self::of_level(1)
-    }
-
     pub fn of_level(level: u32) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let archive = zip::ZipArchive::new(File::open(archive_path(level)).expect("the fixture exists"));
-        archive.and_then(|mut archive| archive.extract(folder.path())).expect("a valid archive");
-        // The archive does not keep the mode, and a node refuses a key that others can read.
-        fs::set_permissions(folder.path().join("data/data.key"), Permissions::from_mode(0o600)).expect("a data key");
-        let expected = fs::read(folder.path().join("expected.json")).expect("the expected responses");
-        Self {
-            folder,
-            expected: serde_json::from_slice(&expected).expect("JSON"),
-            program: current(),
-            options: options(),
-        }
+        let (folder, expected) = unpack(&archive_path(level), &["data"]);
+        Self { folder, expected, program: current(), options: options() }
     }
 
     /// The fixture of `level`, for nodes whose clock shows `age_seconds` after it was written. Keep the clock while they run.
@@ -86,12 +71,7 @@ impl Fixture {
         let folder = tempfile::tempdir().expect("a folder");
         node.command(&[&["cluster", "backup", text(&folder.path().join("backup"))], backup_flags].concat());
         node.kill();
-        fs::remove_file(node.data_dir().join("admin.sock")).expect("the socket");
-        // RocksDB's diagnostic log describes the machine.
-        fs::remove_file(node.data_dir().join("store/LOG")).expect("the log");
-        for path in LOCAL_DIRECTORIES.iter().map(|name| node.data_dir().join(name)).filter(|path| path.exists()) {
-            fs::remove_dir_all(path).expect("a directory of the node");
-        }
+        remove_local_files(&node.data_dir());
         copy_directory(&node.data_dir(), &folder.path().join("data"));
         Self { folder, expected, program: current(), options: options() }
     }
@@ -112,11 +92,14 @@ impl Fixture {
     }
 
     pub fn start_on_data_dir(&self) -> TestNode {
-        self.start(|data_dir| copy_directory(&self.folder.path().join("data"), data_dir))
+        let mut node = self.stopped_on_data_dir();
+        node.start_again();
+        node
     }
 
-    fn start(&self, fill: impl FnOnce(&Path)) -> TestNode {
-        let mut node = TestNode::start_on(self.program.clone(), self.options.clone(), fill);
+    pub fn stopped_on_data_dir(&self) -> TestNode {
+        let mut node = TestNode::new(self.program.clone(), self.options.clone());
+        copy_directory(&self.folder.path().join("data"), &node.data_dir());
         node.use_key(self.text("key"));
         node
     }
@@ -127,13 +110,10 @@ impl Fixture {
         Cluster::begin_like(self.program.clone(), self.options.clone(), self.text("key"), fill)
     }
 
-    pub fn start_cluster_on(&self, host: &cluster_tests::network::Host) -> Cluster {
-        let fill = |data_dir: &Path| self.restore_into(data_dir);
-        Cluster::begin_on(host, self.program.clone(), self.options.clone(), self.text("key"), fill)
-    }
-
     pub fn start_on_backup(&self) -> TestNode {
-        self.start(|data_dir| self.restore_into(data_dir))
+        let mut node = TestNode::start_on(self.program.clone(), self.options.clone(), |it| self.restore_into(it));
+        node.use_key(self.text("key"));
+        node
     }
 
     fn restore_into(&self, data_dir: &Path) {
@@ -170,11 +150,33 @@ impl Fixture {
     }
 }
 
-fn archive_path(level: u32) -> String {
+/// Returns the content of `archive`, which has `data_dirs`, and its `expected.json`.
+pub fn unpack(archive: &str, data_dirs: &[&str]) -> (TempDir, Value) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let archive = zip::ZipArchive::new(File::open(archive).expect("the fixture exists"));
+    archive.and_then(|mut archive| archive.extract(folder.path())).expect("a valid archive");
+    // The archive does not keep the mode, and a node refuses a key that others can read.
+    for key in data_dirs.iter().map(|name| folder.path().join(name).join("data.key")) {
+        fs::set_permissions(key, Permissions::from_mode(0o600)).expect("a data key");
+    }
+    let expected = fs::read(folder.path().join("expected.json")).expect("the expected responses");
+    (folder, serde_json::from_slice(&expected).expect("JSON"))
+}
+
+/// Removes what describes the machine from the data directory of a killed node.
+pub fn remove_local_files(data_dir: &Path) {
+    fs::remove_file(data_dir.join("admin.sock")).expect("the socket");
+    fs::remove_file(data_dir.join("store/LOG")).expect("RocksDB's diagnostic log");
+    for path in LOCAL_DIRECTORIES.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
+        fs::remove_dir_all(path).expect("a directory of the node");
+    }
+}
+
+pub fn archive_path(level: impl std::fmt::Display) -> String {
     format!("{}/fixtures/level-{level}.zip", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn copy_directory(from: &Path, to: &Path) {
+pub fn copy_directory(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-aT").arg(from).arg(to).status().expect("cp runs");
     assert!(status.success(), "cp ended with {status}");
 }

@@ -1,9 +1,6 @@
 //! Upgrades from `fixtures/level-2.zip`, which commit be67cc8 wrote with [`fill`].
 
-use cluster_tests::{
-    apps,
-    feeds::{HANDLER, TestFeed},
-};
+use cluster_tests::feeds::{HANDLER, TestFeed};
 
 use super::{
     work::{self, Accepted},
@@ -30,13 +27,6 @@ const READS: [&str; 17] = [
     "/rules/on-event",
 ];
 const HOOK_TOKEN: &str = "0123456789abcdef0123456789abcdef";
-
-/// When a test lets the fixture's work run.
-#[derive(Clone, Copy, PartialEq)]
-enum Run {
-    BeforeFinalize,
-    AfterFinalize,
-}
 
 /// Fills a node with entities, records, dead letters and unfinished work. Returns [`Fixture::expected`].
 pub fn fill(node: &TestNode) -> Value {
@@ -99,131 +89,35 @@ pub fn assert_work_runs(fixture: &Fixture, node: &TestNode) {
     });
 }
 
-/// Takes a node with the fixture's content from level 2 to the newest.
-fn upgrade(fixture: &Fixture, mut node: TestNode, run: Run) {
+fn assert_is_whole(fixture: &Fixture, mut node: TestNode) {
     fixture.assert_reads(&node.api());
-    if run == Run::BeforeFinalize {
-        assert_work_runs(fixture, &node);
-    }
-    assert_eq!(wait_for_stage(&node, 2, "finalize")["members"][0]["data_version"], 2, "rollback must still work");
-
-    // The web action `page` is public already.
-    let expected = json!({
-        "finalized": true,
-        "previous_level": 2,
-        "target_level": NEWEST,
-        "public_actions": [],
-        "public_action_count": 0,
-        "capped_actions": [],
-        "capped_action_count": 0,
-        "tagged_actions": [],
-        "tagged_action_count": 0,
-        "closed_addresses": [],
-        "closed_address_count": 0,
-    });
-    assert_eq!(finalize(&node), expected);
-    assert_eq!(wait_for_stage(&node, NEWEST, "none")["members"][0]["data_version"], NEWEST);
-    match run {
-        Run::AfterFinalize => assert_work_runs(fixture, &node),
-        Run::BeforeFinalize => work::assert_succeeds(&node.api(), &work::enqueue(&node.api())),
-    }
+    assert_work_runs(fixture, &node);
+    assert_eq!(wait_for_stage(&node, MIGRATED, "finalize")["members"][0]["data_version"], MIGRATED);
+    finalize(&node);
+    work::assert_succeeds(&node.api(), &work::enqueue(&node.api()));
     node.kill();
     node.start_again();
     fixture.assert_reads(&node.api());
 }
 
 #[test]
-fn the_work_in_a_data_directory_runs_before_finalize() {
+fn a_data_directory_opens_whole() {
     let fixture = Fixture::of_level(2);
-    upgrade(&fixture, fixture.start_on_data_dir(), Run::BeforeFinalize);
-}
-
-#[test]
-fn the_work_in_a_data_directory_runs_after_finalize() {
-    let fixture = Fixture::of_level(2);
-    upgrade(&fixture, fixture.start_on_data_dir(), Run::AfterFinalize);
+    assert_is_whole(&fixture, fixture.start_on_data_dir());
 }
 
 #[test]
 fn the_work_in_a_backup_runs_after_finalize() {
     let fixture = Fixture::of_level(2);
-    upgrade(&fixture, fixture.start_on_backup(), Run::AfterFinalize);
-}
-
-#[test]
-fn the_work_in_an_offline_backup_runs_before_finalize() {
-    let fixture = Fixture::of_level(2).with_offline_backup();
-    upgrade(&fixture, fixture.start_on_backup(), Run::BeforeFinalize);
-}
-
-#[test]
-fn scheduled_backups_begin_at_finalize() {
-    let (mut node, folder) = (Fixture::of_level(2).start_on_data_dir(), tempfile::tempdir().expect("a folder"));
-    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
-    // Its work waits at the gate, so it would not drain.
-    node.kill();
-    node.configure(&format!(
-        "{}[backups]\ndirectory = {:?}\nrecipients = ['{recipient}']",
-        fixture::CONFIG,
-        folder.path()
-    ));
-    node.start_again();
-    wait::until(TIMEOUT, "a warning", || node.log().contains("[backups] needs feature level 3"));
-    wait_for_stage(&node, 2, "finalize");
-    finalize(&node);
-    wait::until(TIMEOUT, "a backup", || node.metric("whisp_backup_size_bytes") > 0.0);
-}
-
-#[test]
-fn a_backup_keeps_level_2_and_its_work_runs_before_finalize() {
-    let (fixture, folder) = (Fixture::of_level(2), tempfile::tempdir().expect("a folder"));
-    let (node, backup) = (fixture.start_on_backup(), folder.path().join("backup"));
+    let node = fixture.start_on_backup();
     fixture.assert_reads(&node.api());
+    finalize(&node);
     assert_work_runs(&fixture, &node);
-    node.command(&["cluster", "backup", text(&backup)]);
-    assert_eq!(backup_version(&backup), 2);
 }
 
 #[test]
-fn a_build_is_refused_before_finalize() {
-    let node = Fixture::of_level(2).start_on_data_dir();
-    let reason = || node.api().get("/builds").expect(200)["reason"].to_string();
-    assert!(reason().contains("feature level 3"), "{}", reason());
-    let body = json!({ "exec": { "kind": "nodejs:default", "code": "export const main = () => ({})" } });
-    let refusal = node.api().put("/actions/typed?build=true", &body).expect(400);
-    assert!(refusal["error"].as_str().unwrap().starts_with("Builds need feature level 3"), "{refusal}");
-    wait_for_stage(&node, 2, "finalize");
-    finalize(&node);
-    wait_for_stage(&node, NEWEST, "none");
-    // This node simulates its containers.
-    assert!(reason().contains("process backend"), "{}", reason());
-}
-
-#[test]
-fn a_new_feed_option_and_apps_are_refused_before_finalize() {
-    let node = Fixture::of_level(2).start_on_data_dir();
-    let (hook, option) = (TestFeed::new(&node, "new-hook", "webhook/receive"), json!({ "rawBody": true }));
-    let refusal = hook.fails("CREATE", &option);
-    assert!(refusal.contains("rawBody needs feature level 3"), "{refusal}");
-    let app = [("/actions/shop", apps::server(&[])), ("/hosts/shop", json!({ "action": "shop" }))];
-    for (path, body) in &app {
-        let refusal = node.api().put(path, body).expect(400);
-        assert!(refusal["error"].as_str().unwrap().contains("feature level 3"), "{refusal}");
-    }
-    wait_for_stage(&node, 2, "finalize");
-    finalize(&node);
-    wait_for_stage(&node, NEWEST, "none");
-    app.iter().for_each(|(path, body)| _ = node.api().put(path, body).expect(200));
-    hook.succeeds("CREATE", &option);
-    assert_eq!(hook.read()["config"]["rawBody"], true);
-}
-
-#[test]
-fn rotating_the_token_is_refused_before_finalize() {
-    let node = Fixture::of_level(2).start_on_data_dir();
-    let refusal = node.try_command(&["token", "rotate"]);
-    assert!(String::from_utf8_lossy(&refusal.stderr).contains("needs feature level 3"), "{refusal:?}");
-    wait_for_stage(&node, 2, "finalize");
-    finalize(&node);
-    assert_eq!(node.command(&["token", "rotate"]), node.command(&["token"]));
+fn an_offline_backup_opens_whole() {
+    let fixture = Fixture::of_level(2).with_offline_backup();
+    assert_eq!(backup_version(&fixture.backup()), 2);
+    assert_is_whole(&fixture, fixture.start_on_backup());
 }

@@ -7,16 +7,18 @@ use cluster_tests::{
     apps::{self, Visitor},
     archive::Zip,
     feeds::TestFeed,
-    node::Options,
+    https,
 };
 
 use super::{team::Team, *};
 use crate::{
-    feeds::owners::{add_user, wait_for_deletion, warnings},
+    feeds::owners::{add_user, warnings},
     state,
 };
 
 const LEVEL: u32 = 3;
+/// Nothing listens there, and the node must not get as far as to connect.
+const ACME: &str = "[tls.acme]\naccept_terms = true\ndirectory = 'https://127.0.0.1:1/directory'\n";
 
 /// Fills a new node with what level 3 adds, and with the content of level 2 in the formats of level 3.
 pub fn write(node: TestNode) -> Fixture {
@@ -56,26 +58,6 @@ pub fn assert_is_whole(fixture: &Fixture, node: &TestNode) {
     Api::new(node.address(), fixture.text("deleted_key")).get("/actions").expect(401);
 }
 
-/// A cluster of `program` at level 3, without the fixture's apps and unfinished work.
-pub fn start_cluster(program: PathBuf, size: usize, options: Options) -> Cluster {
-    let mut cluster = Fixture::of_level(LEVEL).opened_by(program).opened_with(options).start_cluster();
-    let api = cluster.nodes[0].api();
-    for path in ["/hosts/pages", "/actions/pages", "/actions/shop"] {
-        api.delete(path).expect(200);
-    }
-    wait::until(TIMEOUT, "the fixture's work to end", || {
-        let active = api.get("/active-activations").expect(200);
-        for work in active.as_array().expect("a list") {
-            api.post(&format!("/activations/{}/cancel", work["activationId"].as_str().expect("an id")), &json!({}));
-        }
-        active == json!([])
-    });
-    (1..size).for_each(|_| cluster.join());
-    cluster.shards = 2;
-    cluster.settle();
-    cluster
-}
-
 #[test]
 fn a_data_directory_opens_whole() {
     let fixture = Fixture::of_level(LEVEL);
@@ -89,62 +71,25 @@ fn a_backup_opens_whole() {
 }
 
 #[test]
-fn a_failed_version_is_no_rollback_target_before_finalize_or_after() {
-    let node = Fixture::of_level(LEVEL).start_on_data_dir();
-    let (api, visitor) = (node.api(), Visitor::new(node.address(), "pages"));
-    let site = |file: &str| {
-        let files = Zip::default().file(file, 0o644, "new");
-        apps::definition("nodejs:20", files, json!({ "form": "static", "static": { "dir": "dist" } }))
-    };
-    let processes = json!({ "annotations": [{ "key": "whisp-processes", "value": { "release": "true" } }] });
-    let no_web = json!({ "annotations": [{ "key": "whisp-app", "value": { "form": "server", "noWeb": true } }] });
-    for refused in [
-        api.put("/actions/shop?overwrite=true", &no_web),
-        api.put("/actions/shop?overwrite=true", &processes),
-        api.put("/actions/pages?overwrite=true&rollout=true", &site("dist/index.html")),
-        api.put("/rollouts/pages", &json!({ "operation": "restart" })),
-    ] {
-        assert!(refused.expect(400).to_string().contains("feature level 4"));
-    }
-    let page_after_rollback = || {
-        apps::roll_out(&api, "pages", &site("misplaced.html")).expect(502);
-        api.post("/versions/pages", &json!({})).expect(200);
-        visitor.get("/").text().expect("a page")
-    };
-    apps::roll_out(&api, "pages", &site("dist/index.html")).expect(200);
-    assert_eq!(page_after_rollback(), "frozen");
-    wait_for_stage(&node, LEVEL, "finalize");
-    finalize(&node);
-    assert_eq!(page_after_rollback(), "new");
+fn the_migration_refuses_to_publish_the_labels_of_apps() {
+    let config = format!("{}http.apps_domain = 'apps.example.com'\n{}{ACME}", fixture::CONFIG, https::LISTENER);
+    let mut node = Fixture::of_level(LEVEL).opened_with(with_config(&config)).stopped_on_data_dir();
+    node.launch();
+    assert_eq!(node.ended(TIMEOUT).code(), Some(1));
+    assert!(node.log().contains("such as pages.apps.example.com, which makes their names public"), "{}", node.log());
+    assert_eq!(with_store(&node, Store::data_version).0, LEVEL);
 }
 
 #[test]
-fn feeds_belong_to_their_creator_before_finalize_and_to_their_namespace_after() {
+fn the_feeds_of_a_user_belong_to_the_namespace() {
     let node = Fixture::of_level(LEVEL).start_on_data_dir();
     work::open_gate(&node);
-    let [key, leavers_key] = ["colleague", "leaver"].map(|name| add_user(&node, name));
-    let colleague = Api::new(node.address(), &key);
-    TestFeed::as_user(&node, &leavers_key, "brief", "webhook/receive").succeeds("CREATE", &json!({}));
-    let warned = warnings(&node, "delete", "leaver");
-    assert!(warned.contains("are deleted") && warned.ends_with("feature level 4: tester/brief"), "{warned}");
-    wait_for_deletion(&colleague, "brief", "the user leaver was deleted");
-
-    let warned = warnings(&node, "block", "tester");
-    assert!(
-        warned.contains("are suspended") && warned.contains("tester/hook, tester/signed, tester/watched"),
-        "{warned}"
-    );
-    let watched = TestFeed::existing(&node, &key, "watched", "state/changes");
-    watched.wait_for_state("suspended");
-    let write = || colleague.put(&state::at("n"), &json!(1)).headers["etag"].clone();
-    let wait_for_change = |etag: String| watched.wait_for("the change", |all| all.iter().any(|it| it["etag"] == etag));
-    let while_suspended = write();
-
-    wait_for_stage(&node, LEVEL, "finalize");
-    finalize(&node);
-    wait_for_change(while_suspended);
+    let key = add_user(&node, "colleague");
+    let (colleague, watched) =
+        (Api::new(node.address(), &key), TestFeed::existing(&node, &key, "watched", "state/changes"));
     assert!(!warnings(&node, "delete", "tester").contains("feeds"));
-    wait_for_change(write());
+    let etag = colleague.put(&state::at("n"), &json!(1)).headers["etag"].clone();
+    watched.wait_for("the change", |all| all.iter().any(|it| it["etag"] == etag));
     assert_eq!(watched.read()["status"]["subject"], "colleague");
     assert_eq!(colleague.get("/feeds").expect(200).as_array().map(Vec::len), Some(3));
 }
@@ -157,21 +102,4 @@ mod slow {
         let fixture = write(TestNode::start(current(), fixture::options()));
         assert_is_whole(&fixture, &fixture.start_on_data_dir());
     }
-}
-
-#[test]
-fn source_in_a_compiled_language_is_refused_until_finalize() {
-    let Some(_php) = cluster_tests::servers::program("php") else { return };
-    let fixture = Fixture::of_level(LEVEL);
-    let fill = |data_dir: &Path| assert!(restore(&current(), &fixture.backup(), data_dir).status.success());
-    let options = Options { backend: "process", ..super::fixture::options() };
-    let node = TestNode::start_on(current(), options, fill);
-    let api = Api::new(node.address(), fixture.text("key"));
-    let put = |kind: &str, code: &str| {
-        api.put("/actions/source?overwrite=true", &json!({ "exec": { "kind": kind, "code": code } }))
-    };
-    assert!(put("php:8.1", "<?php").text.contains("feature level 4"));
-    put("go:1.20", "#!/bin/sh").expect(200);
-    finalize(&node);
-    put("php:8.1", "<?php").expect(200);
 }

@@ -10,7 +10,7 @@ pub(super) mod large_files;
 mod map;
 mod notifications;
 
-use std::{env::consts::ARCH, thread};
+use std::env::consts::ARCH;
 
 use cluster_tests::node::Options;
 use whisp_testkit::channel::Channel;
@@ -104,41 +104,14 @@ fn an_incident_stays_open() {
 }
 
 #[test]
-fn statistics_come_from_records_until_the_cluster_is_finalized() {
-    let node = Fixture::of_level(LEVEL).opened_with(options()).start_on_data_dir();
+fn statistics_join_the_records_from_before_the_migration_with_later_counts() {
+    let (fixture, _clock) = Fixture::at_age(LEVEL, with_config(&options().config), 60);
+    let node = fixture.start_on_data_dir();
     let api = node.api();
-    api.put_action("counted", "nodejs:default", "function main() { return {} }", ActionOptions::default());
-    let call_and_read = || {
-        api.invoke_to_record("counted", &json!({}));
-        let stats = api.get("/activationstats?name=counted").expect(200);
-        json!([stats["source"], stats["records"], stats["total"]["activations"]])
-    };
-    assert_eq!(call_and_read(), json!(["records", 1, 1]));
-    assert!(api.get("/metrics").json()["error"].as_str().unwrap().contains("finalize"));
-    finalize(&node);
-    assert_eq!(call_and_read(), json!(["mixed", 1, 2]));
-}
-
-#[test]
-fn calls_that_end_while_the_cluster_is_finalized_count_once() {
-    let node = Fixture::of_level(LEVEL).opened_with(options()).start_on_data_dir();
-    let api = node.api();
-    api.put_action("counted", "nodejs:default", "function main() { return {} }", ActionOptions::default());
+    api.put_action("counted", "nodejs:default", "echo", ActionOptions::default());
     api.invoke_to_record("counted", &json!({}));
-    let mut calls = 1;
-    thread::scope(|scope| {
-        let operator = scope.spawn(|| finalize(&node));
-        while !operator.is_finished() {
-            api.invoke("counted", &json!({})).expect(200);
-            calls += 1;
-        }
-    });
-
-    wait::until(TIMEOUT, "a record of each call", || {
-        api.get("/activations?count=true&name=counted").expect(200)["activations"] == calls
-    });
     let stats = api.get("/activationstats?name=counted").expect(200);
-    assert_eq!(stats["total"]["activations"], calls);
+    assert_eq!(json!([stats["source"], stats["total"]["activations"]]), json!(["mixed", 1]));
 }
 
 mod slow {

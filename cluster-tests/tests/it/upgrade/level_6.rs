@@ -65,18 +65,6 @@ fn a_backup_opens_whole() {
 }
 
 #[test]
-fn delayed_calls_are_refused_until_the_upgrade_is_finalized() {
-    let node = Fixture::of_level(LEVEL).opened_with(options()).start_on_data_dir();
-    let api = node.api();
-    crate::retries::fixture::put(&api, "remind", json!(null), json!({}));
-    let delay = || api.post("/delayed-calls/remind?delay=1h", &json!({}));
-    assert!(delay().expect(400)["error"].to_string().contains("finalize"));
-    assert_eq!(api.get("/delayed-calls").expect(200), json!([]));
-    node.command(&["cluster", "finalize", "--yes"]);
-    delay().expect(202);
-}
-
-#[test]
 fn counts_and_incidents_remain() {
     let (fixture, _clock) = Fixture::at_age(LEVEL, options(), 60);
     for start in STARTS {

@@ -1,4 +1,4 @@
-//! Stored arguments, tasks and redrives before and after feature level 5.
+//! Stored arguments, tasks and redrives on migrated data, and beside the previous release.
 
 use super::*;
 use crate::retries::{
@@ -8,17 +8,13 @@ use crate::retries::{
 };
 
 #[test]
-fn tasks_of_level_4_get_the_rules_of_level_5_at_finalize_and_keep_them_in_a_backup() {
+fn tasks_on_data_of_level_4_get_the_current_rules_and_keep_them_in_a_backup() {
     let node = Fixture::of_level(4).opened_with(with_config(fixture::CONFIG)).start_on_data_dir();
     assert_a_dead_letter_keeps_its_arguments(&node.api());
     let mut jobs = Jobs::deploy_broken(node.api());
     let orphan = jobs.run(1);
     dead_letter(&jobs.api, &orphan);
     let letters = jobs.fail_twice_and_hold_a_run();
-    jobs.try_redrive(&letters[0]).expect(429);
-
-    wait_for_stage(&node, 4, "finalize");
-    finalize(&node);
     jobs.assert_redrives_take_turns(&letters);
     jobs.recreate();
     jobs.try_redrive(&orphan).expect(409);

@@ -28,30 +28,6 @@ fn signed_webhook() -> Value {
     json!({ "token": TOKEN, "signature": "github", "secret": { "secret": "ANSWER" } })
 }
 
-/// `node` runs this build below level 3.
-fn assert_is_refused(node: &TestNode) {
-    let api = node.api();
-    for refusal in [
-        api.post("/keys", &json!({ "name": "ci", "role": "deployer" })),
-        api.put("/secrets/ANSWER", &json!({ "value": VALUE })),
-        api.put("/actions/confidential", &action()),
-        api.get("/audit"),
-        api.get(&state::at("n")),
-        api.put(&state::at("n"), &json!(1)),
-    ] {
-        assert!(refusal.status == 400 && refusal.text.contains("feature level 3"), "{refusal:?}");
-    }
-    assert_eq!(["/keys", "/secrets"].map(|path| api.get(path).expect(200)), [json!([]), json!([])]);
-}
-
-/// Every node runs this build below level 3. Any of them may run the feed action.
-fn assert_feed_is_refused(node: &TestNode) {
-    let refusal = TestFeed::new(node, "refused", "webhook/receive").fails("CREATE", &signed_webhook());
-    assert!(refusal.contains("a secret needs feature level 3"), "{refusal}");
-    let refusal = TestFeed::new(node, "unwatched", "state/changes").fails("CREATE", &json!({ "prefix": "n" }));
-    assert!(refusal.contains("needs feature level 3"), "{refusal}");
-}
-
 impl Team {
     pub fn create(node: &TestNode) -> Self {
         let keys = ["viewer", "invoker", "deployer"].map(|role| node.api().create_key(role, role));
@@ -89,14 +65,10 @@ impl Team {
 }
 
 #[test]
-fn roles_secrets_and_the_audit_trail_begin_at_finalize_and_survive_a_restore() {
+fn roles_secrets_and_the_audit_trail_work_on_data_of_level_2_and_survive_a_restore() {
     let fixture = Fixture::of_level(2);
     let node = fixture.start_on_data_dir();
     work::open_gate(&node);
-    assert_is_refused(&node);
-    assert_feed_is_refused(&node);
-    wait_for_stage(&node, 2, "finalize");
-    finalize(&node);
     let team = Team::create(&node);
     team.assert_works(&node);
 
@@ -117,14 +89,10 @@ fn roles_secrets_and_the_audit_trail_begin_at_finalize_and_survive_a_restore() {
 }
 
 #[test]
-fn a_writers_state_write_is_applied_once_across_finalize_and_a_restore() {
+fn a_writers_state_write_is_applied_once_across_a_restore() {
     let node: TestNode = Fixture::of_level(3).start_on_data_dir();
     let sum = |node: &TestNode, key: &str| state::increment_as_writer(&node.api(), key).expect(200)["value"].take();
-    // Below level 4, each write has its own receipt.
-    assert_eq!(["a.1", "a.2", "a.1"].map(|key| sum(&node, key)), [1, 2, 1]);
-    wait_for_stage(&node, 3, "finalize");
-    finalize(&node);
-    assert_eq!(["a.2", "a.3", "a.4"].map(|key| sum(&node, key)), [2, 3, 4]);
+    assert_eq!(["a.1", "a.2", "a.2", "a.3", "a.4"].map(|key| sum(&node, key)), [1, 2, 2, 3, 4]);
 
     let folder = tempfile::tempdir().expect("a folder");
     let backup = folder.path().join("backup");

@@ -11,6 +11,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use async_trait::async_trait;
 use futures_util::future::join_all;
 use openraft::{BasicNode, ChangeMembers, async_runtime::WatchReceiver};
 use protocol::{
@@ -51,7 +52,7 @@ impl From<ProposeError> for MigrationError {
 }
 
 /// The parts of a migration that know what the data means.
-#[boxed]
+#[async_trait]
 pub trait Steps: Sync {
     /// Runs at least once in each process before its node consents. No data has changed before the first run.
     async fn review(&self, level: FeatureLevel) -> Result<(), MigrationError>;

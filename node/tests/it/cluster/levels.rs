@@ -27,14 +27,13 @@ use whisp_cluster::upgrade::FinalizeError;
 use crate::TestNode;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const OLD: FeatureLevel = FeatureLevel::V1;
-const PREVIOUS: FeatureLevel = FeatureLevel(NEW.0 - 1);
+const OLD: FeatureLevel = FeatureLevel::OLDEST_SERVED;
 const NEW: FeatureLevel = FeatureLevel::NEWEST;
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-tests/fixtures/level-1.zip");
 
 type Finalizing<'a> = Pin<Box<dyn Future<Output = Result<(), FinalizeError>> + 'a>>;
 
-/// A cluster at level 1. Its nodes are named `n1` and up, like their ids.
+/// A cluster that was migrated from level 1. Its nodes are named `n1` and up, like their ids.
 struct Cluster(Vec<TestNode>);
 
 impl Cluster {
@@ -185,16 +184,6 @@ fn a_node_that_is_admitted_during_finalize_is_checked_too() {
 }
 
 #[test]
-fn a_finalize_that_the_previous_release_began_is_completed_at_the_newest_level() {
-    let cluster = Cluster::start(2);
-    cluster.call(&PrepareLevel { level: PREVIOUS }).expect("it is prepared");
-    cluster.wait_for_stage(OLD, "resume_finalize");
-    cluster.finalize(0).expect("it resumes");
-    cluster.wait_for_stage(NEW, "none");
-    assert_eq!(cluster.data_versions(), [NEW; 2]);
-}
-
-#[test]
 fn a_prepared_node_admits_no_older_binary() {
     let cluster = Cluster::start(2);
     let unknown = cluster.call(&PrepareLevel { level: FeatureLevel(NEW.0 + 1) });
@@ -204,11 +193,7 @@ fn a_prepared_node_admits_no_older_binary() {
     assert_eq!(cluster.data_versions(), [OLD, NEW]);
 
     let join = join_request();
-    let refusal = cluster.call(&join).expect_err("the unversioned call is refused");
-    assert!(refusal.contains(&format!("needs feature level {NEW}")), "{refusal}");
-    for highest in [OLD, PREVIOUS] {
-        assert_eq!(cluster.call(&VersionedJoin { join: join.clone(), highest }), Admission::TooOld { required: NEW });
-    }
+    assert_eq!(cluster.call(&VersionedJoin { join: join.clone(), highest: OLD }), Admission::TooOld { required: NEW });
     assert_eq!(cluster.0[0].groups.node_table().expect("the registry").value.0.len(), 2);
     assert!(matches!(cluster.call(&VersionedJoin { join, highest: NEW }), Admission::Admitted { level: NEW, .. }));
 }

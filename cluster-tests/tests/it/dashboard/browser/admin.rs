@@ -33,7 +33,7 @@ mod slow {
     #[test]
     fn the_pages_name_the_next_step_of_an_upgrade() {
         browser::test(|browser| {
-            let mut node = Fixture::committed().start_on_data_dir();
+            let mut node = Fixture::of_level(1).start_on_data_dir();
             node.stop();
             node.set_environment(vec![("WHISP_DEV", "true".into()), ("WHISP_DASHBOARD_ADDR", "127.0.0.1:0".into())]);
             node.start_again();

@@ -10,15 +10,11 @@ use cluster_tests::{
     servers::{Signal, run},
     wait,
 };
-use protocol::ordering::HEADER;
 use raft_store::mistakes::{Mistake, VARIABLE};
 use serde_json::{Value, json};
 
 use super::fixture::{ACTION, CONTAINERS, Gate, KeyedCalls, deploy, options, running_node, start_cluster};
-use crate::{
-    retries::fixture::{TIMEOUT, put},
-    upgrade::{fixture::Fixture, work},
-};
+use crate::retries::fixture::{TIMEOUT, put};
 
 #[test]
 fn keys_run_on_all_nodes_including_one_without_a_replica() {
@@ -257,44 +253,6 @@ fn the_order_survives_backup_and_restore() {
     for calls in &keys {
         calls.assert_ran_in_order(&new.nodes[0]);
     }
-}
-
-#[test]
-fn the_header_and_the_annotation_are_refused_below_feature_level_4() {
-    let node = Fixture::of_level(3).start_on_data_dir();
-    // The fixture's own work would occupy all of the node's memory.
-    work::open_gate(&node);
-    let api = node.api();
-    deploy(&node, 1);
-    api.put_sequence("keyed-flow", &[ACTION]);
-    api.put("/triggers/keyed-event", &json!({})).expect(200);
-    api.put_rule("keyed-existing", "keyed-event", ACTION);
-    let put_rule = |name: &str, ordered: Value| {
-        let annotations = json!([{ "key": "ordered", "value": ordered }]);
-        let body = json!({ "trigger": "/_/keyed-event", "action": format!("/_/{ACTION}"), "annotations": annotations });
-        api.put(&format!("/rules/{name}?overwrite=true"), &body)
-    };
-    let keyed = api.with_header(HEADER, "key");
-    let requests = || {
-        [
-            keyed.post(&format!("/actions/{ACTION}"), &json!({})),
-            keyed.invoke(ACTION, &json!({})),
-            keyed.invoke("keyed-flow", &json!({})),
-            put_rule("keyed-new", json!(true)),
-            put_rule("keyed-existing", json!("/id")),
-        ]
-    };
-
-    for reply in requests() {
-        assert!(reply.status == 400 && reply.text.contains("feature level 4"), "{reply:?}");
-    }
-    api.get("/rules/keyed-new").expect(404);
-    for list in ["active-activations", "activations"] {
-        assert_eq!(api.get(&format!("/{list}?name={ACTION}")).expect(200), json!([]));
-    }
-
-    node.command(&["cluster", "finalize", "--yes"]);
-    assert_eq!(requests().map(|reply| reply.status), [202, 200, 200, 200, 200]);
 }
 
 fn keys(count: usize) -> Vec<KeyedCalls> {
