@@ -37,7 +37,6 @@ use whisp_entities::EntityError;
 
 use self::survey::Survey;
 pub(crate) use self::{assessment::IncidentSources, signatures::SignatureReports};
-use crate::notifications::LEVEL;
 
 /// How many subjects a loop assesses at once.
 const CONCURRENT_CHECKS: usize = 16;
@@ -53,7 +52,6 @@ pub(crate) fn start(sources: IncidentSources, runtime: &Handle) {
 
 /// The open incidents of `namespace`, the latest failure first.
 pub(crate) async fn list(groups: &Groups, namespace: &EntityName) -> Result<Vec<(IncidentKey, Incident)>, EntityError> {
-    groups.require_level(LEVEL, "Incidents need")?;
     let found = groups.query(groups.shard_of(namespace), Query::Incidents { namespace: namespace.clone() }).await?;
     let Found::Incidents(mut incidents) = found else {
         return Err(EntityError::Internal("unexpected reply to a read of incidents".to_owned()));

@@ -14,7 +14,6 @@ use protocol::{
     document::{Document, Table},
     identity::UserDeletion,
     incident::{Finding, IncidentKey, IncidentKind},
-    level::FeatureLevel,
     messages, spelling,
 };
 use serde::{Deserialize, Serialize};
@@ -34,8 +33,6 @@ use whisp_entities::EntityError;
 
 use self::message::{Message, MessageFormat};
 
-/// That of incidents and their targets.
-pub(crate) const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// Per namespace. Concurrent additions can exceed it by their number.
 const MAX_TARGETS: usize = 10;
 const MAX_NAME_BYTES: usize = 64;
@@ -115,9 +112,6 @@ impl Notifier {
         let url = parse_url(&new.url)?;
         let format = MessageFormat::choose(new.format.as_deref(), &url).map_err(EntityError::bad_request)?;
         let targets = self.current(namespace).await?;
-        if format == MessageFormat::Teams {
-            self.groups.require_level(FeatureLevel::V6, "Notifications to Teams need")?;
-        }
         let name = new.name.map_or_else(|| Ok(self.default_name(&targets, &url, format)), check_name)?;
         let previous = targets.iter().find(|target| target.id.name == name).map(|target| &target.stored);
         let position = match previous {
@@ -206,7 +200,6 @@ impl Notifier {
 
     async fn current(&self, namespace: &EntityName) -> Result<Vec<Target>, EntityError> {
         self.groups.up_to_date(PROPOSE_TIMEOUT).await?;
-        self.groups.require_level(LEVEL, "Notifications need")?;
         let mut targets = self.read(format!("{namespace}/")).await?;
         targets.retain(|target| !target.is_orphan);
         Ok(targets)

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::{EntityName, level::FeatureLevel, peer::leader::Which};
+use protocol::{EntityName, peer::leader::Which};
 use whisp_admin_api::DeletedRecords;
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::Groups;
@@ -21,7 +21,6 @@ pub(crate) async fn run(
     name: Option<String>,
     upto_ms: u64,
 ) -> Result<DeletedRecords, EntityError> {
-    groups.require_level(FeatureLevel::V3, "Deleting records needs")?;
     // A time in the future would let new records keep the deletion going.
     let upto_ms = upto_ms.min(clock::unix_ms());
     let scope = name.as_deref().unwrap_or("all functions");

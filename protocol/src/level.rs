@@ -1,7 +1,7 @@
 //! Feature levels: which stored and wire types a cluster may use.
 //!
 //! A cluster writes only what its level allows, so every binary that supports the level can run on its data. To add a
-//! level, add a constant, point [`FeatureLevel::NEWEST`] at it, and return it for the new features and variants below.
+//! level, add a constant, point [`FeatureLevel::NEWEST`] at it, and return it for the new variants below.
 //! The matches are exhaustive, so a new variant does not compile without a level.
 
 use std::fmt;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
-    entity::{Collection, Entity, Exec},
+    entity::Collection,
     feed::FeedOp,
     kv::Effect,
     retry::{RetryOp, RetryTerms},
@@ -22,9 +22,9 @@ use crate::{
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
-    /// Actions, packages and activations. The level of a cluster or shard that has none stored.
+    /// Actions, packages and activations.
     pub const V1: Self = Self(1);
-    /// Every [`Feature`], and rolling changes of Raft timers.
+    /// Triggers, rules, flows, versions, web actions, retries, feeds, APIs, and rolling changes of Raft timers.
     pub const V2: Self = Self(2);
     /// Envelopes for work, the start times of accepted work, a list of deleted users, purges, state, and apps.
     pub const V3: Self = Self(3);
@@ -39,15 +39,12 @@ impl FeatureLevel {
     pub const V7: Self = Self(7);
     /// The level of release 0.8.0.
     pub const V8: Self = Self(8);
+    /// The level of a cluster, a shard or a store that has none stored.
+    pub const FIRST: Self = Self::V1;
     /// The lowest level at which a node serves. A starting node migrates older data to it.
     pub const OLDEST_SERVED: Self = Self::V7;
     /// The highest level that this build supports, and the level of a new cluster.
     pub const NEWEST: Self = Self::V8;
-
-    /// Level 1: actions, packages and activations.
-    pub const ACTIONS: Self = Self::V1;
-    /// Level 2: every [`Feature`], and rolling changes of Raft timers.
-    pub const PROGRAMMING_MODEL: Self = Self::V2;
 
     /// The setting of `meta` that holds the cluster's level.
     pub const SETTING: &str = "feature-level";
@@ -57,77 +54,6 @@ impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
-}
-
-/// A feature of level 2. Released programs match on this enum, so later levels use [`LevelTooLow`] directly.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Feature {
-    Triggers,
-    Rules,
-    Sequences,
-    Compositions,
-    Versions,
-    WebActions,
-    Throttling,
-    Retries,
-    Feeds,
-    Apis,
-    Certificates,
-    AdminTokens,
-    IdempotencyKeys,
-    Cancellation,
-    Usage,
-}
-
-impl Feature {
-    pub const fn required_level(self) -> FeatureLevel {
-        match self {
-            Self::Triggers
-            | Self::Rules
-            | Self::Sequences
-            | Self::Compositions
-            | Self::Versions
-            | Self::WebActions
-            | Self::Throttling
-            | Self::Retries
-            | Self::Feeds
-            | Self::Apis
-            | Self::Certificates
-            | Self::AdminTokens
-            | Self::IdempotencyKeys
-            | Self::Cancellation
-            | Self::Usage => FeatureLevel::V2,
-        }
-    }
-
-    /// A plural noun that can begin a sentence.
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Triggers => "Triggers",
-            Self::Rules => "Rules",
-            Self::Sequences => "Sequences",
-            Self::Compositions => "Compositions",
-            Self::Versions => "Action versions",
-            Self::WebActions => "Web actions",
-            Self::Throttling => "Enforced rate limits",
-            Self::Retries => "Retries",
-            Self::Feeds => "Feeds",
-            Self::Apis => "Gateway APIs",
-            Self::Certificates => "Managed certificates",
-            Self::AdminTokens => "Admin tokens",
-            Self::IdempotencyKeys => "Idempotency keys",
-            Self::Cancellation => "Lists and cancellations of active activations",
-            Self::Usage => "Usage totals",
-        }
-    }
-}
-
-/// The cluster's level is too low for a feature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{}", LevelTooLow::from(*self))]
-pub struct NotFinalized {
-    pub feature: Feature,
-    pub level: FeatureLevel,
 }
 
 /// The refusal of something that needs a higher level than the cluster has.
@@ -142,29 +68,7 @@ pub struct LevelTooLow {
     pub level: FeatureLevel,
 }
 
-impl From<NotFinalized> for LevelTooLow {
-    fn from(NotFinalized { feature, level }: NotFinalized) -> Self {
-        Self { what_needs: format!("{} need", feature.name()), required: feature.required_level(), level }
-    }
-}
-
-impl Entity {
-    /// The feature that this entity uses beyond plain actions and packages.
-    pub fn required_feature(&self) -> Option<Feature> {
-        match self {
-            Self::Action(action) => match action.exec {
-                Exec::Sequence { .. } => Some(Feature::Sequences),
-                Exec::Managed { .. } | Exec::Blackbox { .. } => action.is_conductor().then_some(Feature::Compositions),
-            },
-            Self::Package(_) => None,
-            Self::Trigger(_) => Some(Feature::Triggers),
-            Self::Rule(_) => Some(Feature::Rules),
-        }
-    }
-}
-
 impl MetaCommand {
-    /// Values are opaque here: their writers check [`Entity::required_feature`].
     pub fn required_level(&self) -> FeatureLevel {
         match self {
             Self::Write(txn) => {
@@ -193,7 +97,7 @@ impl MetaOp {
             Self::Put { key, list: Some(list), .. } => key.required_level().max(list.collection.required_level()),
             Self::Put { key, list: None, .. } | Self::Delete(key) => key.required_level(),
             Self::DeletePackageContents(_) => FeatureLevel::V1,
-            Self::Copy { .. } => Feature::Versions.required_level(),
+            Self::Copy { .. } => FeatureLevel::V2,
             Self::Reinstate { .. } => FeatureLevel::V4,
         }
     }
@@ -228,7 +132,7 @@ impl ShardOp {
     /// it, so that calls do not fail while `whisp cluster finalize` has yet to raise the shard.
     pub fn required_level(&self) -> FeatureLevel {
         match self {
-            Self::Accept(accept) if RetryTerms::of(&accept.work).is_some() => Feature::Retries.required_level(),
+            Self::Accept(accept) if RetryTerms::of(&accept.work).is_some() => FeatureLevel::V2,
             Self::Accept(_)
             | Self::Start { .. }
             | Self::Finish(_)
@@ -239,15 +143,15 @@ impl ShardOp {
             | Self::Checksum
             | Self::Release { .. } => FeatureLevel::V1,
             Self::RaiseLevel(level) => *level,
-            Self::AddApiCalls(_) => Feature::Apis.required_level(),
+            Self::AddApiCalls(_) => FeatureLevel::V2,
             Self::Feed(op) if matches!(**op, FeedOp::OpenWatch { .. }) => FeatureLevel::V3,
-            Self::Feed(_) => Feature::Feeds.required_level(),
+            Self::Feed(_) => FeatureLevel::V2,
             Self::Retry(op) if matches!(**op, RetryOp::WakeEarly { .. }) => FeatureLevel::V5,
-            Self::Retry(_) => Feature::Retries.required_level(),
-            Self::AddUsage(_) => Feature::Usage.required_level(),
+            Self::Retry(_) => FeatureLevel::V2,
+            Self::AddUsage(_) => FeatureLevel::V2,
             Self::Keyed(keyed) if keyed.op.required_level() >= FeatureLevel::V6 => keyed.op.required_level(),
-            Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => Feature::IdempotencyKeys.required_level(),
-            Self::Cancel(_) => Feature::Cancellation.required_level(),
+            Self::Keyed(_) | Self::Withdraw { .. } | Self::ExpireKeys => FeatureLevel::V2,
+            Self::Cancel(_) => FeatureLevel::V2,
             Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::V6,
             Self::RetireSeries(_) => FeatureLevel::V7,
             Self::Delay(_) => crate::delay::LEVEL,

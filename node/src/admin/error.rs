@@ -78,12 +78,12 @@ impl From<TlsError> for AdminError {
 
 impl From<GatewayError> for AdminError {
     fn from(error: GatewayError) -> Self {
-        Self::new(matches!(error, GatewayError::Refused(_) | GatewayError::NotFinalized(_)), &error)
+        Self::new(matches!(error, GatewayError::Refused(_)), &error)
     }
 }
 
 impl From<UsageError> for AdminError {
     fn from(error: UsageError) -> Self {
-        Self::new(matches!(error, UsageError::Invalid(_) | UsageError::NotFinalized(_)), &error)
+        Self::new(matches!(error, UsageError::Invalid(_)), &error)
     }
 }

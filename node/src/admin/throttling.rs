@@ -6,7 +6,6 @@
 //! | `POST /throttling` [`Enforce`] | [`Throttling`] |
 
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
-use protocol::level::Feature;
 use whisp_admin_api::{Enforce, THROTTLING_PATH, Throttling};
 
 use super::{AdminState, Answer};
@@ -16,13 +15,11 @@ pub(crate) fn routes(config: &mut ServiceConfig) {
 }
 
 async fn show(admin: Data<AdminState>) -> Answer<Throttling> {
-    // This read catches up with the leader, so the level is current too.
     let enforced = admin.users.enforces_all_rates().await?;
-    let unavailable = admin.nodes.groups.require(Feature::Throttling).err().map(|error| error.to_string());
-    Ok(Json(Throttling { enforced, unavailable }))
+    Ok(Json(Throttling { enforced }))
 }
 
 async fn switch(admin: Data<AdminState>, request: Json<Enforce>) -> Answer<Throttling> {
     admin.users.enforce_all_rates(request.on).await?;
-    Ok(Json(Throttling { enforced: request.on, unavailable: None }))
+    Ok(Json(Throttling { enforced: request.on }))
 }

@@ -36,6 +36,6 @@ async fn list(admin: Data<AdminState>, request: Query<Request>) -> Answer<Vec<Au
     match admin.nodes.groups.audit_trail(trails, request.before, request.limit.unwrap_or(DEFAULT_AUDIT_PAGE)).await {
         Ok(entries) => Ok(Json(entries)),
         Err(AuditError::Failed(error)) => Err(error.into()),
-        Err(error @ (AuditError::Limit | AuditError::NotFinalized(_))) => Err(AdminError::refused(error.to_string())),
+        Err(error @ AuditError::Limit) => Err(AdminError::refused(error.to_string())),
     }
 }

@@ -14,7 +14,7 @@ use whisp_base::task;
 use whisp_cluster::raft::Groups;
 use whisp_feeds::sources::incidents::SIGNATURE;
 
-use super::{LEVEL, observe};
+use super::observe;
 
 /// A node reports each outcome of a webhook at most this often, so that senders cannot flood its shard.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ impl SignatureReports {
     /// Reports in the background that a delivery to `trigger` was authentic, or its `refusal`.
     pub fn report(&self, groups: &Groups, trigger: &FullyQualifiedName, refusal: Option<&str>) {
         let outcome = if refusal.is_some() { Outcome::Refused } else { Outcome::Accepted };
-        if !groups.has_level(LEVEL) || !self.is_due(trigger, outcome) {
+        if !self.is_due(trigger, outcome) {
             return;
         }
         let failed = |cause: &str| Finding::Failed { message: cause.to_owned(), activation: None, serial: None };

@@ -18,7 +18,7 @@ use whisp_base::background::{self, Changes, PassError, WorkQueue, loops::INCIDEN
 use whisp_cluster::raft::Groups;
 use whisp_entities::{EntityError, scales::Scale};
 
-use super::{CONCURRENT_CHECKS, IncidentSources, LEVEL, observe, problems, rules::RuleWatch};
+use super::{CONCURRENT_CHECKS, IncidentSources, observe, problems, rules::RuleWatch};
 use crate::notifications::operators;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -55,9 +55,7 @@ impl Survey {
                 self.rules.request_full_pass();
                 next_full_pass = Instant::now() + background::FULL_PASS_INTERVAL;
             }
-            if self.sources.groups.has_level(LEVEL) {
-                self.pass().await;
-            }
+            self.pass().await;
         }
     }
 

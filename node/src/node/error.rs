@@ -7,7 +7,6 @@ use whisp_cluster::{
     blobs::files::BlobError,
     membership::{TableError, bootstrap::EnterError, identity_check::Rejection, profile::ProfileError},
     raft::StartError,
-    read_lease::timers::TimersError,
     sessions::lifecycle::SessionError,
 };
 use whisp_containers::{
@@ -36,8 +35,6 @@ pub enum NodeError {
     Enter(#[from] EnterError),
     #[error(transparent)]
     Migration(#[from] whisp_cluster::migration::MigrationError),
-    #[error(transparent)]
-    Timers(#[from] TimersError),
     #[error(transparent)]
     Table(#[from] TableError),
     #[error(transparent)]

@@ -233,7 +233,6 @@ pub(super) async fn join(
             let lost = while_member(&groups, &config, &others, &identity_check, open).await?;
             // Before anything that acts on the time. The leader that opened the session can also tell its clock.
             clocks.compared().await;
-            groups.check_timers().await?;
             bootstrap::entered(groups.store(), &entered.member)?;
             groups.let_in(&key);
             // After `entered`, because both rewrite the identity.

@@ -149,7 +149,6 @@ impl Inquiry<'_> {
         match answer {
             Ok(Standing::Left) => true,
             Ok(Standing::Removed) => self.is_from_earlier_release,
-            Ok(Standing::Unknown) => self.call.is_handed_over,
             // The operator has pointed the node at another cluster, such as a restored one.
             Ok(Standing::Foreign) => self.call.is_handed_over && self.config.cluster.join.contains(address),
             Ok(Standing::Needed) | Err(_) => false,

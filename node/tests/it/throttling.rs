@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf, process::Command, thread};
 
 use node::config::NodeConfig;
-use protocol::level::FeatureLevel;
+use protocol::command::{MetaCommand, MetaKey, MetaOp, MetaTxn};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use whisp_base::clock;
@@ -245,30 +245,16 @@ fn one_node_never_accepts_more_than_the_concurrency_limit() {
 }
 
 #[test]
-fn rates_stored_before_finalization_hold_only_when_set_again_or_switched_on() {
+fn rates_of_the_first_release_hold_only_when_set_again_or_switched_on() {
     let folder = TempDir::new().unwrap();
     let node = Operated::start(&folder, |_| {});
-    // A process never lowers its level, so this takes effect after the restart.
-    let groups = &node.node.groups;
-    let revision = groups.setting::<FeatureLevel>(FeatureLevel::SETTING).unwrap().map(|level| level.revision);
-    let lowered = groups.change_setting(FeatureLevel::SETTING, revision, &FeatureLevel::V1);
-    assert!(node.node.runtime.block_on(lowered).unwrap());
-    drop(node);
-    let node = Operated::start(&folder, |_| {});
     let user = node.user("early");
+    node.ok("limits set early --invocationsPerMinute 0 --firesPerMinute 0");
+    // That release stored no such marker.
+    let ops = vec![MetaOp::Delete(MetaKey::EnforcedRates(protocol::EntityName::new("early").unwrap()))];
+    let unmarked = node.node.groups.propose_meta(MetaCommand::Write(MetaTxn { conditions: Vec::new(), ops }));
+    node.node.runtime.block_on(unmarked).unwrap();
 
-    let (code, output, warning) = node.run("limits set early --invocationsPerMinute 0 --firesPerMinute 0");
-    assert_eq!((code, output.as_str()), (Some(0), "Limits successfully set for \"early\""));
-    assert!(warning.contains("not enforced") && warning.contains("`whisp cluster finalize`"), "{warning}");
-    let (code, _, refusal) = node.run("limits enforce on");
-    assert!(code == Some(1) && refusal.contains("`whisp cluster finalize`"), "{refusal}");
-    assert!(node.ok("limits enforce").starts_with("off: no rate limit is enforced."));
-    node.user("other");
-    node.ok("limits set other --maxActionMemory 256");
-    node.ok("limits delete other");
-    assert_eq!((invoke(&user).status, enforced(&user).len()), (200, 0));
-
-    assert_eq!(node.run("cluster finalize --yes").0, Some(0));
     node.ok("limits set early --maxActionMemory 256");
     assert_eq!((invoke(&user).status, enforced(&user).len()), (200, 0));
     node.ok("limits set early --firesPerMinute 0");

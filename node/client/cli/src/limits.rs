@@ -140,14 +140,10 @@ pub fn run(command: Command) -> Result<(), CliError> {
             if limits == LimitsUpdate::default() {
                 return Err(CliError::Usage("no limit is given: see `whisp limits set --help`".to_owned()));
             }
-            let unavailable = if limits.names_a_rate() { why_unenforced(target)? } else { None };
             let request = SetLimits { namespace: set.namespace.clone(), limits };
             let LimitsStored { warnings } = client::post(target, "/limits/set", &request)?;
             for warning in warnings {
                 eprintln!("whisp: warning: {warning}");
-            }
-            if let Some(reason) = unavailable {
-                eprintln!("whisp: warning: the rate is stored but not enforced. {reason} Then set the rate again.");
             }
             print(target, &format!("Limits successfully set for \"{}\"", set.namespace), &request)
         }
@@ -171,25 +167,10 @@ pub fn run(command: Command) -> Result<(), CliError> {
                 None => client::get(&target, THROTTLING_PATH)?,
             };
             let text = match &now {
-                Throttling { unavailable: Some(reason), .. } => format!("off: no rate limit is enforced. {reason}"),
-                Throttling { enforced: true, .. } => "on: all rate limits are enforced".to_owned(),
-                Throttling { enforced: false, .. } => {
-                    "off: only rates set with `whisp limits set` are enforced".to_owned()
-                }
+                Throttling { enforced: true } => "on: all rate limits are enforced".to_owned(),
+                Throttling { enforced: false } => "off: only rates set with `whisp limits set` are enforced".to_owned(),
             };
             print(&target, &text, &now)
         }
-    }
-}
-
-/// Why a rate that is set now will not be enforced, if it will not.
-fn why_unenforced(target: &Target) -> Result<Option<String>, CliError> {
-    match client::get::<Throttling>(target, THROTTLING_PATH) {
-        Ok(throttling) => Ok(throttling.unavailable),
-        // A node of the previous release has no such route, but does store limits.
-        Err(CliError::Failed(_)) => Ok(Some(
-            "The node runs an older version. Upgrade every node, then run `whisp cluster finalize`.".to_owned(),
-        )),
-        Err(error) => Err(error),
     }
 }

@@ -17,7 +17,6 @@ use protocol::{
     EntityName, Revision, codec,
     command::{MetaCommand, MetaOp, MetaTxn},
     document::{Document, Table},
-    level::{FeatureLevel, LevelTooLow},
 };
 use raft_store::{MetaReader, StoreError, Stored};
 use serde::{Deserialize, Serialize};
@@ -84,8 +83,6 @@ pub enum AuditError {
     #[error("The limit must be 1 to {MAX_AUDIT_PAGE}.")]
     Limit,
     #[error(transparent)]
-    NotFinalized(#[from] LevelTooLow),
-    #[error(transparent)]
     Failed(#[from] ProposeError),
 }
 
@@ -111,7 +108,7 @@ impl Auditor for TrailWriter {
         Box::pin(async move {
             let Some(actor) = current_actor() else { return Ok(()) };
             // Trimming and purging a trail add nothing to it.
-            if txn.ops.iter().all(changes::is_of_trail) || !groups.has_level(FeatureLevel::V3) {
+            if txn.ops.iter().all(changes::is_of_trail) {
                 return Ok(());
             }
             let entry = self.entry(groups, &actor, changes::describe(&txn.ops)).await?;
@@ -181,7 +178,6 @@ impl Groups {
             return Err(AuditError::Limit);
         }
         self.up_to_date(PROPOSE_TIMEOUT).await?;
-        self.require_level(FeatureLevel::V3, "The audit trail needs")?;
         let prefix = match trails {
             Trails::All => String::new(),
             Trails::Operators => prefix(None),

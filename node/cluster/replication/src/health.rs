@@ -34,8 +34,6 @@ pub struct ClusterHealth {
     pub(crate) faults: BTreeSet<(NodeId, MemberFault)>,
     /// The single links that lose packets, each with its lower ID first. They count as unstable.
     pub(crate) lossy_links: BTreeSet<(NodeId, NodeId)>,
-    /// Whether all members replicate and write through [detours](Self::detours).
-    pub(crate) replicates_on_detours: bool,
 }
 
 /// Why an election cannot rely on a member, although it answers and keeps up with its leaders.
@@ -67,7 +65,6 @@ impl ClusterHealth {
             storage_nodes: BTreeSet::new(),
             faults: BTreeSet::new(),
             lossy_links: BTreeSet::new(),
-            replicates_on_detours: false,
         }
     }
 
@@ -111,7 +108,7 @@ impl ClusterHealth {
 
     /// Whether this node cannot write to the groups that `node` leads, nor `node` to those of this one.
     pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
-        self.is_unreachable(node) && !(self.replicates_on_detours && self.detours().contains_key(&node))
+        self.is_unreachable(node) && !self.detours().contains_key(&node)
     }
 
     pub fn faults_of(&self, node: NodeId) -> impl Iterator<Item = MemberFault> {

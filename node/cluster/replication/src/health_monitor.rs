@@ -14,7 +14,7 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use protocol::{NodeId, level::FeatureLevel};
+use protocol::NodeId;
 use tokio::{runtime::Handle, time::MissedTickBehavior};
 use whisp_base::task::boxed;
 use whisp_transport::{
@@ -252,9 +252,7 @@ impl HealthMonitor {
         let valid_for = if self.peers.is_empty() { Duration::MAX } else { STALL_AFTER as u32 * TICK };
         if let Some(before) = self.groups.shared_health().replace(health, valid_for) {
             let after = self.groups.health();
-            self.groups
-                .peers()
-                .set_detours(Detours { via: after.detours(), carry_replication: after.replicates_on_detours });
+            self.groups.peers().set_detours(Detours { via: after.detours() });
             self.log_changes(&before, &after);
         }
     }
@@ -293,7 +291,6 @@ impl HealthMonitor {
             health.reports.insert(*node, HealthReport { disk: DiskState::Full, ..HealthReport::default() });
         }
         health.reports.insert(health.here, own);
-        health.replicates_on_detours = self.groups.has_level(FeatureLevel::V7);
         health.storage_nodes.clone_from(&self.storage_nodes);
         let running: BTreeSet<NodeId> = &self.storage_nodes - &health.down;
         health.faults.extend(slowness::observe(&self.groups, &self.members, &running));

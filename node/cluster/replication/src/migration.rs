@@ -26,7 +26,7 @@ use whisp_base::task::boxed;
 
 use crate::{
     membership::{TableError, shard_placement},
-    older_release::{self, OlderRelease, Release},
+    older_release::{self, GetDataVersion, OlderRelease, Release},
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, leader::Leader, level::raise_data_version},
 };
 
@@ -180,7 +180,10 @@ impl Migration<'_> {
 }
 
 async fn release_of(groups: &Groups, node: NodeId) -> Release {
-    older_release::ask(|timeout| groups.capabilities(node, timeout)).await
+    if node == groups.node() {
+        return Release::This { data_version: groups.store().data_version() };
+    }
+    older_release::ask(|timeout| groups.peers().call(node, &GetDataVersion, timeout)).await
 }
 
 fn leads(groups: &Groups, group: GroupId) -> Option<Raft> {

@@ -7,16 +7,17 @@ use protocol::{
     NodeId,
     cluster::NodeTable,
     level::FeatureLevel,
-    peer::level::{Capabilities, GetCapabilities},
+    peer::{Lane, PeerCall},
 };
 use raft_store::{Store, StoreError};
+use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use whisp_transport::peers::{PeerError, Peers};
 
 use crate::raft::group;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// This release serves the call a moment after it begins to listen. Others do so only with a quorum, or never.
+/// This release serves the call a moment after it begins to listen.
 const UNSERVED_FOR: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -37,28 +38,31 @@ pub(crate) enum Release {
     Silent,
 }
 
-/// The answer of a node whose groups have not started.
-pub(crate) fn capabilities_of(store: &Store) -> Capabilities {
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    Capabilities { version, highest: FeatureLevel::NEWEST, data_version: store.data_version(), shards: Vec::new() }
+/// Asks for the data version of a node that may not have started its groups. No older release serves it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetDataVersion;
+
+impl PeerCall for GetDataVersion {
+    const ID: u16 = 340;
+    const LANE: Lane = Lane::Control;
+    type Answer = FeatureLevel;
 }
 
 /// Tells peers from now on that this node is of this release.
 pub fn announce(peers: &Peers, store: &Store, runtime: &Handle) {
     let store = store.clone();
-    peers.serve(runtime, move |_, _: GetCapabilities| std::future::ready(capabilities_of(&store)));
+    peers.serve(runtime, move |_, _: GetDataVersion| std::future::ready(store.data_version()));
 }
 
-/// Asks a member with `call`, which sends [`GetCapabilities`] within the given time.
+/// Asks a member with `call`, which sends [`GetDataVersion`] within the given time.
 pub(crate) async fn ask<F>(call: impl Fn(Duration) -> F) -> Release
 where
-    F: Future<Output = Result<Capabilities, PeerError>>,
+    F: Future<Output = Result<FeatureLevel, PeerError>>,
 {
     let deadline = Instant::now() + UNSERVED_FOR;
     loop {
         match call(CALL_TIMEOUT).await {
-            Ok(answer) if answer.highest < FeatureLevel::NEWEST => return Release::Older,
-            Ok(answer) => return Release::This { data_version: answer.data_version },
+            Ok(data_version) => return Release::This { data_version },
             Err(PeerError::Unserved(_)) if Instant::now() < deadline => tokio::time::sleep(RETRY_DELAY).await,
             Err(PeerError::Unserved(_)) => return Release::Older,
             Err(_) => return Release::Silent,
@@ -76,7 +80,7 @@ pub async fn find(peers: &Peers, store: &Store, me: NodeId) -> Result<Option<Old
     }
     let table = group::setting::<NodeTable>(store, NodeTable::SETTING)?.map(|table| table.value).unwrap_or_default();
     let answers = table.members().filter(|member| member.node != me).map(|member| async move {
-        let release = ask(|timeout| peers.call_address(&member.address, &GetCapabilities, timeout)).await;
+        let release = ask(|timeout| peers.call_address(&member.address, &GetDataVersion, timeout)).await;
         matches!(release, Release::Older).then(|| OlderRelease(member.name.clone()))
     });
     Ok(join_all(answers).await.into_iter().flatten().next())

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     NodeId, Revision,
     cluster::{NodeEntry, NodeTable},
-    level::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
 pub use whisp_admin_api::{NodeLabels, NodeRole};
@@ -66,7 +65,6 @@ pub(crate) struct NodeRegistry {
 
 impl Roster {
     pub const SETTING: &str = "roster";
-    pub const LEVEL: FeatureLevel = FeatureLevel::V5;
 
     pub fn labels(&self, node: NodeId) -> &NodeLabels {
         static NONE: NodeLabels =

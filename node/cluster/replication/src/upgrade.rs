@@ -27,7 +27,6 @@ use whisp_transport::peers::PeerError;
 
 use crate::{
     membership::{TableError, shard_placement},
-    older_release,
     raft::{Groups, PROPOSE_TIMEOUT, ProposeError, Setting, group::put_setting, level::raise_data_version},
 };
 
@@ -74,7 +73,7 @@ impl Groups {
     /// The formats that `node` supports and uses.
     ///
     /// # Errors
-    /// [`PeerError::Unserved`] if it is of an older release and still starting.
+    /// [`PeerError::Unserved`] if it is still starting.
     #[boxed]
     pub async fn capabilities(&self, node: NodeId, timeout: Duration) -> Result<Capabilities, PeerError> {
         if node == self.node() {
@@ -86,9 +85,11 @@ impl Groups {
     fn own_capabilities(&self) -> Capabilities {
         let hosted = self.shards().filter(|shard| self.hosted(GroupId::Shard(*shard)).is_some());
         Capabilities {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            highest: FeatureLevel::NEWEST,
+            data_version: self.store().data_version(),
             // Only `whisp status` reads this list, so an unreadable replica is left out.
             shards: hosted.filter_map(|shard| Some((shard, self.store().shard(shard).level().ok()?))).collect(),
-            ..older_release::capabilities_of(self.store())
         }
     }
 
@@ -157,9 +158,7 @@ impl Groups {
             match self.capabilities(member.node, MEMBER_TIMEOUT).await {
                 Ok(capabilities) if capabilities.highest >= FeatureLevel::NEWEST => None,
                 Ok(Capabilities { version, .. }) => Some(format!("node {name} runs whisp {version} (upgrade it)")),
-                Err(PeerError::Unserved(_)) => {
-                    Some(format!("node {name} runs an older version (upgrade it) and is still starting"))
-                }
+                Err(PeerError::Unserved(_)) => Some(format!("node {name} is still starting")),
                 Err(error) => Some(format!("node {name} does not answer (start it or remove it): {error}")),
             }
         });

@@ -9,9 +9,6 @@ pub const THROTTLING_PATH: &str = "/throttling";
 pub struct Throttling {
     /// Whether every rate limit is enforced.
     pub enforced: bool,
-    /// Why no rate limit can be enforced yet.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unavailable: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

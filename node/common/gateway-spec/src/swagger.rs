@@ -70,8 +70,6 @@ pub struct Definition {
     pub operations: Vec<Operation>,
     /// The path segments of all operations; `/` counts as one.
     pub segments: u32,
-    /// Whether it has what releases below feature level 3 would ignore or refuse.
-    pub needs_level_3: bool,
     /// Indexes into `operations`.
     pub router: Router<Vec<usize>>,
     /// `None` if all operations have the same policy.
@@ -110,8 +108,6 @@ impl Definition {
             policy: ApiPolicy::parse(swagger).map_err(|error| error.to_string())?,
             operations: Vec::new(),
             segments: 0,
-            needs_level_3: (swagger["securityDefinitions"].as_object().into_iter().flatten())
-                .any(|(_, definition)| !definition["x-scope-claim"].is_null()),
             router: Router::default(),
             spellings: None,
         };
@@ -129,8 +125,6 @@ impl Definition {
                 let backend = assembly.backend(id, &operation["x-openwhisk"])?;
                 check_parameters(swagger, path, &template, operation, backend.as_ref())?;
                 let rest = paths::greedy_parameter(&template);
-                definition.needs_level_3 |=
-                    method == ANY || rest.is_some_and(|name| !is_declared(swagger, path, operation, name));
                 routes.push((template.clone(), definition.operations.len()));
                 if method == ANY && rest.is_some() {
                     greedy.push((template[..template.len() - 1].to_vec(), definition.operations.len()));

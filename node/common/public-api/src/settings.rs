@@ -17,7 +17,7 @@ pub mod tags;
 mod tests;
 mod warnings;
 
-use protocol::{RawJson, app, entity::Parameters, level::FeatureLevel};
+use protocol::{RawJson, app, entity::Parameters};
 
 pub use self::{
     table::*,
@@ -90,13 +90,11 @@ pub struct Subject<'a> {
     /// An action's limit of instances.
     pub instances: Option<u32>,
     pub is_static_site: bool,
-    pub level: FeatureLevel,
 }
 
 impl<'a> Subject<'a> {
     pub fn new(entity: Annotated, annotations: &'a Parameters) -> Self {
-        let level = FeatureLevel::NEWEST;
-        Self { entity, annotations, is_complete: false, kind: None, instances: None, is_static_site: false, level }
+        Self { entity, annotations, is_complete: false, kind: None, instances: None, is_static_site: false }
     }
 }
 

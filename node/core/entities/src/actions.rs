@@ -20,12 +20,10 @@ use protocol::{
     built::BuildRecord,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, Collection, Entity, Exec, Parameters},
-    level::Feature,
     limits::EffectiveLimits,
     messages,
 };
 use whisp_cluster::audit::current_actor;
-use whisp_public_api::settings::retry;
 
 pub(super) use self::apps::check_app;
 pub use self::put::PutAction;
@@ -137,23 +135,15 @@ impl Entities {
         if_match: Option<IfMatch>,
         mut parts: BuildParts,
     ) -> Result<ActionWithCode, EntityError> {
-        let canary = delivery.canary_weight();
-        if canary.is_some() {
-            self.0.groups.require(Feature::Versions)?;
-        }
         // Check early: large code is stored before the transaction.
         self.check_disk_space()?;
         let limits = self.limits(&name.path.namespace).await?;
-        put::check_content(&put, &limits, &self.0.limits, self.0.groups.feature_level())?;
-        if put.content.annotations.as_ref().and_then(retry::of).is_some() {
-            self.0.groups.require(Feature::Retries)?;
-        }
+        put::check_content(&put, &limits, &self.0.limits)?;
         if let (Some(annotations), Some(zip)) = (&mut put.content.annotations, &parts.layer) {
-            split_layer(self, annotations, zip.clone()).await;
+            split_layer(annotations, zip.clone()).await;
         }
         put.resolve_components(&name.path.namespace);
         if let Some(components) = put.components() {
-            self.0.groups.require(Feature::Sequences)?;
             self.check_component_access(&name.path.namespace, components).await?;
         }
         parts.code = parts.code.or_else(|| put.take_large_code());
@@ -281,12 +271,9 @@ impl Entities {
         match entity_with_code(source, name)? {
             None => Ok(Replaced::default()),
             Some((revision, Entity::Action(action), inline_code)) => {
-                let keeps_history = self.0.groups.require(Feature::Versions).is_ok();
-                let mut history = keeps_history.then(|| HistoryEdit::read(source, name)).transpose()?;
-                if let Some(history) = &mut history {
-                    history.log = self.rollout_log(source, &action)?;
-                }
-                Ok(Replaced { known: Some((revision, action)), inline_code, history })
+                let mut history = HistoryEdit::read(source, name)?;
+                history.log = self.rollout_log(source, &action)?;
+                Ok(Replaced { known: Some((revision, action)), inline_code, history: Some(history) })
             }
             Some(_) => Err(EntityError::conflict(messages::WRONG_COLLECTION)),
         }

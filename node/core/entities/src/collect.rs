@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::{command::MetaTxn, level::FeatureLevel};
+use protocol::command::MetaTxn;
 use whisp_base::{
     background::{self, loops},
     clock,
@@ -53,7 +53,7 @@ impl BlobCollector {
     #[boxed]
     pub async fn collect(&mut self, retention: Duration) {
         let is_due = self.full_pass_at.is_none_or(|at| at.elapsed() >= retention);
-        let grace = if is_due { retention.max(self.safe_grace()) } else { Duration::MAX };
+        let grace = if is_due { retention.max(EarlyCollector::GRACE) } else { Duration::MAX };
         self.pass_unless_retained(grace).await;
     }
 
@@ -62,15 +62,10 @@ impl BlobCollector {
     pub async fn collect_now(&mut self) {
         self.listed.take_if(|(_, at)| at.elapsed() >= LOW_DISK_RESCAN);
         if self.entities.0.groups.store().space().is_short() {
-            self.pass(self.safe_grace()).await;
+            self.pass(EarlyCollector::GRACE).await;
         } else {
             self.collect(Duration::ZERO).await;
         }
-    }
-
-    fn safe_grace(&self) -> Duration {
-        let is_finalized = self.entities.0.groups.has_level(FeatureLevel::V3);
-        if is_finalized { EarlyCollector::GRACE } else { EarlyCollector::MIXED_CLUSTER_GRACE }
     }
 
     async fn pass_unless_retained(&mut self, grace: Duration) {

@@ -20,7 +20,6 @@ use protocol::{
     document::Table,
     entity::{Action, history::archive_keys},
     hold::{HeldVersion, HoldKey},
-    level::FeatureLevel,
     messages,
 };
 use raft_store::{
@@ -62,7 +61,6 @@ impl VersionHolds {
         name: &FullyQualifiedName,
         map: ActivationId,
     ) -> Result<(HeldVersion, Arc<ResolvedAction>), EntityError> {
-        self.entities.0.groups.require_level(FeatureLevel::V5, "Maps need")?;
         if self.list_of_maps(format!("{caller}/")).await?.len() >= MAX_HOLDS {
             let text =
                 format!("The namespace has {MAX_HOLDS} unfinished or recently requested maps. Try again in a minute.");

@@ -8,11 +8,9 @@ use protocol::{
     command::{MetaKey, MetaOp},
     document::{Document, Table},
     entity::Action,
-    level::FeatureLevel,
 };
 use raft_store::mistakes::{self, Mistake};
 use serde::{Deserialize, Serialize};
-use whisp_cluster::raft::Groups;
 
 use crate::{Entities, EntityError, Source, rollouts::is_app};
 
@@ -63,9 +61,9 @@ impl Incarnation {
 }
 
 /// The op that begins an incarnation, if storing `action` in place of `replaced` creates an app.
-pub(crate) fn begin(groups: &Groups, action: &Action, replaced: Option<&Action>) -> Option<MetaOp> {
+pub(crate) fn begin(action: &Action, replaced: Option<&Action>) -> Option<MetaOp> {
     let is_new = is_app(action) && !replaced.is_some_and(is_app);
-    (is_new && groups.has_level(FeatureLevel::V5)).then(|| Creation.put(&action.fqn().to_string()))
+    is_new.then(|| Creation.put(&action.fqn().to_string()))
 }
 
 #[cfg(test)]

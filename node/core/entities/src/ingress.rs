@@ -8,7 +8,6 @@ use protocol::{
     command::{MetaKey, MetaTxn},
     document::Document,
     entity::{Action, Entity},
-    level::FeatureLevel,
 };
 use whisp_base::task::boxed;
 
@@ -39,7 +38,6 @@ impl Entities {
     #[boxed]
     pub async fn set_ingress(&self, name: FullyQualifiedName, change: IngressChange) -> Result<Ingress, EntityError> {
         self.up_to_date().await?;
-        self.0.groups.require_level(FeatureLevel::V4, "Access rules and HTTPS redirects need")?;
         // Closing an app must be possible on a full disk.
         self.transact(DiskUse::Shrinks, move |entities| {
             let app_revision = app_revision(&entities.0.meta, &name)?;
@@ -66,12 +64,9 @@ impl Entities {
         restriction: AppAccess,
         txn: &mut MetaTxn,
     ) -> Result<(), EntityError> {
-        if restriction != AppAccess::Public {
-            self.0.groups.require_level(FeatureLevel::V4, "Access rules need")?;
-        }
         let is_new = is_app(action) && !replaced.is_some_and(is_app);
         let is_affected = is_new || restriction != AppAccess::Public;
-        if !is_affected || !self.0.groups.has_level(FeatureLevel::V4) {
+        if !is_affected {
             return Ok(());
         }
         let name = action.fqn();

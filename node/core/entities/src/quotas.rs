@@ -9,7 +9,7 @@ mod tally;
 mod used_bytes;
 mod workers;
 
-use protocol::{EntityName, FullyQualifiedName, Revision, codec, document::Document, level::FeatureLevel, messages};
+use protocol::{EntityName, FullyQualifiedName, Revision, codec, document::Document, messages};
 use raft_store::StoreError;
 use whisp_admin_api::{Quota, Used, WorkerMemory};
 use whisp_base::task;
@@ -61,7 +61,6 @@ pub(crate) fn shared_with(entities: &Entities, action: &FullyQualifiedName) -> R
 pub async fn set(groups: &Groups, namespace: &EntityName, update: Quota) -> Result<(), EntityError> {
     for _ in 0..ATTEMPTS {
         groups.up_to_date(PROPOSE_TIMEOUT).await?;
-        groups.require_level(FeatureLevel::V3, "Quotas need")?;
         let (meta, owned) = (groups.store().meta(), namespace.clone());
         let (revision, old) = blocking(move || read(&meta, &owned)).await?.unzip();
         let old = old.unwrap_or_default();
@@ -85,7 +84,6 @@ pub async fn worker_memory(groups: &Groups, namespace: &EntityName) -> Result<Wo
 
 pub async fn set_worker_memory(groups: &Groups, namespace: &EntityName, bytes: u64) -> Result<(), EntityError> {
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
-    groups.require_level(FeatureLevel::V4, "Quotas for workers need")?;
     groups.write_if(Vec::new(), vec![WorkerQuota(bytes).put(&WorkerQuota::key(namespace))]).await?;
     Ok(())
 }
@@ -93,12 +91,10 @@ pub async fn set_worker_memory(groups: &Groups, namespace: &EntityName, bytes: u
 /// Also succeeds if there is none.
 pub async fn delete(groups: &Groups, namespace: &EntityName) -> Result<(), EntityError> {
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
-    if groups.has_level(FeatureLevel::V3) {
-        let mut ops = vec![Quota::delete(namespace.as_str())];
-        let of_workers = worker_memory(groups, namespace).await?.quota;
-        ops.extend(of_workers.map(|_| WorkerQuota::delete(&WorkerQuota::key(namespace))));
-        groups.write_if(Vec::new(), ops).await?;
-    }
+    let mut ops = vec![Quota::delete(namespace.as_str())];
+    let of_workers = worker_memory(groups, namespace).await?.quota;
+    ops.extend(of_workers.map(|_| WorkerQuota::delete(&WorkerQuota::key(namespace))));
+    groups.write_if(Vec::new(), ops).await?;
     Ok(())
 }
 

@@ -25,7 +25,6 @@ use protocol::{
     ActivationId, FullyQualifiedName, Revision, app, codec,
     document::Table,
     entity::{Action, SemVer},
-    level::FeatureLevel,
 };
 use whisp_public_api::bodies::rollouts::RolloutStatus;
 
@@ -91,7 +90,6 @@ impl Entities {
 
     /// The kept rollouts of `name`, newest first.
     pub async fn rollouts(&self, name: &FullyQualifiedName) -> Result<Vec<Rollout>, EntityError> {
-        self.check_rollouts_level()?;
         let name = name.clone();
         self.reading(move |entities| Ok(RolloutLog::read(&entities.0.meta, &name)?.rollouts)).await
     }
@@ -144,14 +142,9 @@ impl Entities {
         ReleaseTask { id, cluster_id: self.0.groups.settings().cluster_id.clone() }
     }
 
-    /// `None` unless `action` is an app and the cluster's feature level has rollouts.
+    /// `None` unless `action` is an app.
     pub(crate) fn rollout_log(&self, source: &impl Source, action: &Action) -> Result<Option<RolloutLog>, EntityError> {
-        let has_log = is_app(action) && self.0.groups.has_level(FeatureLevel::V4);
-        has_log.then(|| RolloutLog::read(source, &action.fqn())).transpose()
-    }
-
-    fn check_rollouts_level(&self) -> Result<(), EntityError> {
-        Ok(self.0.groups.require_level(FeatureLevel::V4, "Rollouts need")?)
+        is_app(action).then(|| RolloutLog::read(source, &action.fqn())).transpose()
     }
 }
 

@@ -3,7 +3,6 @@
 use protocol::{
     FullyQualifiedName,
     entity::{Entity, Parameters},
-    level::FeatureLevel,
     ordering::rule::RuleOrdering,
 };
 use whisp_public_api::settings::{self, Annotated, Subject};
@@ -35,7 +34,7 @@ impl Entities {
                 self.reading(move |entities| entities.read_rule_ordering(name)).await?
             }
         };
-        Ok(ordering.filter(|_| self.0.groups.has_level(FeatureLevel::V4)))
+        Ok(ordering)
     }
 
     fn read_rule_ordering(&self, name: FullyQualifiedName) -> Result<Option<RuleOrdering>, EntityError> {
@@ -47,12 +46,8 @@ impl Entities {
         Ok(ordering)
     }
 
-    /// Rejects the `annotations` of a request if `ordered` is invalid, or could not take effect.
+    /// Rejects the `annotations` of a request if `ordered` is invalid.
     pub(super) fn check_rule_ordering(&self, annotations: &Parameters) -> Result<(), EntityError> {
-        settings::check(&Subject::new(Annotated::Rule, annotations)).map_err(EntityError::bad_request)?;
-        if RuleOrdering::of(annotations).is_some() {
-            self.0.groups.require_level(FeatureLevel::V4, "Ordered rules need")?;
-        }
-        Ok(())
+        settings::check(&Subject::new(Annotated::Rule, annotations)).map_err(EntityError::bad_request)
     }
 }

@@ -11,7 +11,6 @@ use protocol::{
     codec,
     command::MetaTxn,
     document::{Document, Table},
-    level::FeatureLevel,
 };
 use raft_store::MetaReader;
 use serde::{Deserialize, Serialize};
@@ -93,7 +92,6 @@ impl Entities {
         counts: BTreeMap<String, usize>,
     ) -> Result<ScaleReport, EntityError> {
         self.up_to_date().await?;
-        self.0.groups.require_level(FeatureLevel::V4, "Workers need")?;
         let not_serving = || EntityError::conflict("The app's first deployment has not finished. Scale it afterwards.");
         let commands = self.worker_commands(&name).await?.ok_or_else(not_serving)?;
         let limit = self.rates(&name.path.namespace).await?.concurrent_invocations;

@@ -13,7 +13,6 @@ use protocol::{
     command::MetaTxn,
     document::{Document, Table},
     entity::{Action, Collection},
-    level::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
@@ -96,7 +95,6 @@ impl Entities {
         let sealed = self.secrets_key()?.seal(&associated_data(&key), value);
         let value = value.to_owned();
         self.transact(DiskUse::Grows, move |entities| {
-            entities.check_secrets_level()?;
             if let Some(stored) = entities.secret_with_value(&key, &value) {
                 return Ok((SecretInfo { name: name.0.clone(), updated: stored.updated_ms }, MetaTxn::default()));
             }
@@ -224,10 +222,6 @@ impl Entities {
 
     fn secrets_key(&self) -> Result<&DataKey, EntityError> {
         self.0.data_key.as_ref().ok_or_else(|| EntityError::bad_request("This server has no data key for secrets."))
-    }
-
-    fn check_secrets_level(&self) -> Result<(), EntityError> {
-        Ok(self.0.groups.require_level(FeatureLevel::V3, "Secrets need")?)
     }
 }
 

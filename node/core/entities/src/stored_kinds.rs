@@ -7,10 +7,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use protocol::{
-    entity::{Action, Entity, Exec, exec::CodeBody},
-    level::FeatureLevel,
-};
+use protocol::entity::{Action, Entity, Exec, exec::CodeBody};
 use raft_store::MetaReader;
 use whisp_cluster::entities::decode;
 use whisp_containers::{
@@ -41,13 +38,10 @@ impl Entities {
     /// Whether `code` runs only after a build, because no interpreter or image of the cluster takes it as it is.
     ///
     /// # Errors
-    /// If it does, but the cluster may have a node that cannot run the result.
+    /// If the node is stopping.
     pub(crate) async fn kind_needs_build(&self, kind: &str, code: &CodeBody) -> Result<bool, EntityError> {
         if !self.0.kinds.is_built(kind) || !self.cluster_kinds().is_built(kind) {
             return Ok(false);
-        }
-        if Kinds::is_built_since_level_5(kind) {
-            self.0.groups.require_level(FeatureLevel::V5, &format!("The kind {kind} needs"))?;
         }
         // Containers of such a kind take executables.
         if self.0.kinds.resolve(kind).is_some() {
@@ -56,7 +50,6 @@ impl Entities {
                 return Ok(false);
             }
         }
-        self.0.groups.require_level(FeatureLevel::V4, "Actions that need a toolchain for their kind need")?;
         Ok(true)
     }
 

@@ -35,14 +35,8 @@ impl Entities {
         retry_lost_races(self, attempt).await
     }
 
-    /// Rejects an entity that a member of the cluster might not understand.
-    pub(super) fn check_level(&self, entity: &Entity) -> Result<(), EntityError> {
-        Ok(entity.required_feature().map_or(Ok(()), |feature| self.0.groups.require(feature))?)
-    }
-
-    /// The op that stores and lists `entity`, if the cluster's feature level allows it.
+    /// The op that stores and lists `entity`.
     pub(super) fn put_op(&self, entity: &Entity) -> Result<MetaOp, EntityError> {
-        self.check_level(entity)?;
         let (name, collection, updated_ms) = match entity {
             Entity::Action(action) => (action.fqn(), Collection::Actions, action.updated_ms),
             Entity::Package(package) => (package.fqn(), Collection::Packages, package.updated_ms),

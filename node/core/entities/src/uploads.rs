@@ -21,7 +21,6 @@ use protocol::{
     command::{Condition, MetaTxn},
     document::Document,
     large_file::{CHUNK_SIZE, ChunkHash, LargeFile, MAX_CHUNKS, UnusedChunk, UnusedUploads},
-    level::FeatureLevel,
     messages,
 };
 use whisp_base::{background, clock, task::boxed};
@@ -33,7 +32,6 @@ use whisp_cluster::{
 
 use crate::{DiskUse, Entities, EntityError};
 
-pub(crate) const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// How long an unused chunk stays after it was last sent or asked about.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Ends the refusals that unused uploads contribute to.
@@ -63,12 +61,6 @@ struct Edit {
 impl Uploads {
     pub fn new(entities: &Entities, namespace: &EntityName) -> Self {
         Self { entities: entities.clone(), namespace: namespace.clone() }
-    }
-
-    /// # Errors
-    /// 400 while the cluster may have a member that would collect the chunks.
-    pub fn check_level(&self) -> Result<(), EntityError> {
-        Ok(self.entities.0.groups.require_level(LEVEL, "Large files need")?)
     }
 
     /// Those of `chunks` that the namespace must send. Renews the unused ones among the others.
@@ -109,7 +101,6 @@ impl Uploads {
     /// Uploads a file that this node has made. Reads on the blocking pool.
     #[boxed]
     pub async fn store(&self, content: Box<dyn Read + Send>) -> Result<LargeFile, EntityError> {
-        self.check_level()?;
         let (mut file, mut content) = (LargeFile::default(), content);
         loop {
             let next;

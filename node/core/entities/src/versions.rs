@@ -29,7 +29,6 @@ use protocol::{
     ErrorCode, FullyQualifiedName, Revision,
     command::MetaTxn,
     entity::{Action, SemVer, history::VersionId},
-    level::Feature,
     messages,
 };
 
@@ -162,7 +161,6 @@ impl Entities {
         name: FullyQualifiedName,
         read: impl Fn(&Self, Versions) -> Result<T, EntityError> + Send + 'static,
     ) -> Result<T, EntityError> {
-        self.0.groups.require(Feature::Versions)?;
         self.reading(move |entities| entities.with_versions(&name, |versions| read(entities, versions))).await
     }
 

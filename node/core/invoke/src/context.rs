@@ -20,7 +20,6 @@ use protocol::{
     activation::Response,
     call_stats::{CallVerdict, is_error},
     command::AcceptedWork,
-    level::FeatureLevel,
     task::Task,
 };
 use raft_store::Space;
@@ -258,17 +257,9 @@ impl Context {
         let failure = match CallVerdict::of(record) {
             CallVerdict::Ignored => return,
             CallVerdict::Succeeded => None,
-            CallVerdict::Failed => {
-                Some(call.failure(is_stored(), call.last_step().is_none_or(|step| self.is_masked(step))))
-            }
+            CallVerdict::Failed => Some(call.failure(is_stored())),
         };
         self.meter.calls.count_direct(CalledAction::of_work(work, &record.filter_name), failure);
-    }
-
-    /// Whether the node that ran the blocking `step` has masked its failure. One of release 0.6.0 does not.
-    fn is_masked(&self, step: &Activation) -> bool {
-        let is_own = |node: &RawJson| self.node_name() == Some(node);
-        self.groups.has_level(FeatureLevel::V7) || step.annotations.get("node").is_none_or(is_own)
     }
 
     /// [`Self::end_without_run`] for a call that the statistics already have.

@@ -59,7 +59,7 @@ use std::{
 
 use futures_util::TryFutureExt;
 use prometheus_client::registry::Registry;
-use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity, level::FeatureLevel};
+use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity};
 use raft_store::mistakes::{self, Mistake};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::fair_permits::BudgetPermit;
@@ -337,11 +337,11 @@ impl Invoker {
         outcome
     }
 
-    /// The caller of work that a feed or web action starts as `user`. From feature level 4, such work belongs to the
+    /// The caller of work that a feed or web action starts as `user`. Such work belongs to the
     /// namespace, and continues without that user.
     pub fn namespace_caller(&self, user: &Identity) -> Arc<Identity> {
         let context = &self.0.context;
-        let outlives_user = context.groups.has_level(FeatureLevel::V4) && !mistakes::makes(Mistake::TiesFeedWorkToUser);
+        let outlives_user = !mistakes::makes(Mistake::TiesFeedWorkToUser);
         Arc::new(if outlives_user { context.keys.namespace_identity(user) } else { user.clone() })
     }
 

@@ -28,7 +28,6 @@ use protocol::{
     ActivationId, ByteSize, EntityName, ErrorCode,
     command::{ShardOp, ShardReply},
     idempotency::{KeyClaim, KeyRefusal},
-    level::FeatureLevel,
     map::{
         self, Map, MapChange, MapOp, MapRefusal,
         query::{MapReport, OutcomePage, PageQuery, ResultQuery},
@@ -99,10 +98,7 @@ impl Maps {
         let id = map::new_id(clock::unix_ms());
         let first = Box::new(self.planner.first_run(requester, id, &request).await?);
         let inputs = request.inputs.map(|inputs| inputs.admit(&self.context.keys));
-        let change = match groups.has_level(FeatureLevel::V6) {
-            true => MapChange::Submit { first, inputs },
-            false => MapChange::Create { plan: Box::new(first.plan), parameters: first.parameters, inputs },
-        };
+        let change = MapChange::Submit { first, inputs };
         let create = op(namespace, id, change);
         match groups.propose_shard(groups.shard_of(namespace), with_key(create, id, key.as_ref())).await? {
             ShardReply::KeyRefused(refusal) => Ok(Err(refusal)),
@@ -153,10 +149,7 @@ impl Maps {
             return Ok(report);
         }
         let next = Box::new(self.planner.next_run(requester, map, request).await?);
-        let change = match groups.has_level(FeatureLevel::V6) {
-            true => MapChange::Resubmit { run, next, repeats_reducer },
-            false => MapChange::Rerun { run, plan: Box::new(next.plan) },
-        };
+        let change = MapChange::Resubmit { run, next, repeats_reducer };
         self.advance(&map.namespace, map.id, change).await
     }
 
@@ -224,7 +217,7 @@ impl Maps {
         let groups = &self.context.groups;
         let limits = self.planner.limits.of_run(namespace).await?;
         let usage = groups.map_usage(namespace).await?;
-        Ok(document::limits_document(&limits, &usage, groups.has_level(FeatureLevel::V6)))
+        Ok(document::limits_document(&limits, &usage))
     }
 
     fn check_space(&self, namespace: &EntityName) -> Result<(), EntityError> {

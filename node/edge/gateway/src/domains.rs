@@ -4,7 +4,6 @@ use protocol::{
     EntityName,
     command::{Condition, MetaOp, MetaTxn},
     document::{Document, Table},
-    level::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task::boxed};
@@ -97,7 +96,6 @@ pub async fn grant_among(
         );
     }
     let grants = list(groups).await?;
-    groups.require(Feature::Apis)?;
     match grants.iter().find(|(other, _)| other == domain) {
         Some((_, grant)) if grant.namespace == namespace => return Ok(grant.clone()),
         Some((_, Grant { namespace, .. })) => {
@@ -107,7 +105,7 @@ pub async fn grant_among(
         None => {}
     }
     let mut conditions = vec![Grant::unchanged(domain, None), has_user];
-    if let Some(label) = names.label_of(domain).filter(|_| groups.has_level(FeatureLevel::V3)) {
+    if let Some(label) = names.label_of(domain) {
         let (reader, key) = (groups.clone(), claim_key(label));
         let claim = blocking(move || Ok(reader.document::<Claim>(&key)?)).await?;
         conditions.push(Claim::unchanged(&claim_key(label), claim.as_ref().map(|claim| claim.revision)));
@@ -131,8 +129,7 @@ pub async fn grant_among(
 pub async fn revoke(groups: &Groups, domain: &str) -> Result<(), GatewayError> {
     // The feature level must be current, because it says whether the domain can be bound.
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
-    groups.require(Feature::Apis)?;
-    let written = groups.write_if(vec![Condition::Exists(Grant::meta_key(domain))], removal(groups, domain)).await?;
+    let written = groups.write_if(vec![Condition::Exists(Grant::meta_key(domain))], removal(domain)).await?;
     written.map(drop).ok_or_else(|| format!("{domain} is not granted to any namespace").into())
 }
 
@@ -141,16 +138,15 @@ pub(crate) fn revoke_all(groups: &Groups, namespace: &EntityName, txn: &mut Meta
     for (domain, grant) in groups.documents::<Grant>("")? {
         if grant.value.namespace == *namespace {
             txn.conditions.push(Grant::unchanged(&domain, Some(grant.revision)));
-            txn.ops.extend(removal(groups, &domain));
+            txn.ops.extend(removal(&domain));
         }
     }
     Ok(())
 }
 
 /// Deletes a grant with its binding to an app.
-fn removal(groups: &Groups, domain: &str) -> Vec<MetaOp> {
-    let binding = groups.has_level(FeatureLevel::V3).then(|| Claim::delete(&claim_key(domain)));
-    [Grant::delete(domain)].into_iter().chain(binding).collect()
+fn removal(domain: &str) -> Vec<MetaOp> {
+    vec![Grant::delete(domain), Claim::delete(&claim_key(domain))]
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Why a management operation failed.
 
-use protocol::level::NotFinalized;
 use whisp_cluster::{documents::DocumentError, raft::ProposeError};
 
 #[derive(Debug, thiserror::Error)]
@@ -8,8 +7,6 @@ pub enum GatewayError {
     /// The request is wrong, and nothing was changed. The text is for the caller.
     #[error("{0}")]
     Refused(String),
-    #[error(transparent)]
-    NotFinalized(#[from] NotFinalized),
     #[error(transparent)]
     Propose(#[from] ProposeError),
     #[error(transparent)]

@@ -7,7 +7,6 @@ use protocol::{
     command::{Condition, MetaKey, MetaTxn},
     document::Document,
     identity::Identity,
-    level::{Feature, FeatureLevel},
     purge::PurgeMarker,
 };
 use serde_json::Value;
@@ -96,7 +95,6 @@ impl Gateway {
         Creation(form): Creation,
     ) -> Result<(Exported, Vec<String>), GatewayError> {
         let caller = &turn.caller;
-        self.0.groups.require(Feature::Apis)?;
         if caller.namespace.as_str() == RESERVED_NAMESPACE {
             return Err(format!("The namespace '{RESERVED_NAMESPACE}' cannot have APIs: its URL is taken.").into());
         }
@@ -240,9 +238,6 @@ impl Gateway {
 /// [`GatewayError`]; some keys may be deleted already.
 #[boxed]
 pub async fn release_namespace(groups: &Groups, namespace: &EntityName) -> Result<MetaTxn, GatewayError> {
-    if groups.require(Feature::Apis).is_err() {
-        return Ok(MetaTxn::default());
-    }
     // Fixed at the first look, so that a user who keeps creating keys cannot prolong this.
     let mut attempts = None;
     while attempts != Some(0) {
@@ -348,11 +343,7 @@ impl StoredApis {
         let (json, after) = storable(swagger, &self.namespace)?;
         let warnings =
             Change { gateway, namespace: &self.namespace, base_path: &after.base_path, after: Some(&after) }.check()?;
-        let Definition { base_path, title, segments, needs_level_3, .. } = after;
-        if needs_level_3 {
-            let what_needs = "The method ANY, greedy paths and 'x-scope-claim' need";
-            gateway.0.groups.require_level(FeatureLevel::V3, what_needs).map_err(|error| error.to_string())?;
-        }
+        let Definition { base_path, title, segments, .. } = after;
         let key = api_key(&self.namespace, &base_path);
         let old = self.entries.iter().find(|(other, _)| *other == key).map(|(_, stored)| &stored.value);
         let api = StoredApi {

@@ -1,9 +1,6 @@
 //! The cluster's own CA. The first node with a TLS listener creates it; every node signs its own certificates with it.
 
-use protocol::{
-    document::{Document, Table},
-    level::Feature,
-};
+use protocol::document::{Document, Table};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -50,7 +47,6 @@ pub async fn authority_certificate(groups: &Groups) -> Result<String, TlsError> 
         return Ok(stored.value.certificate);
     }
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
-    groups.require(Feature::Certificates)?;
     let absent = || TlsError::Refused("the cluster has no CA until a node starts with --tls-addr".to_owned());
     Ok(document::<Authority>(groups, KEY).await?.ok_or_else(absent)?.value.certificate)
 }
@@ -60,7 +56,6 @@ impl Authority {
         if let Some(stored) = document(groups, KEY).await? {
             return Ok(stored.value);
         }
-        groups.require(Feature::Certificates)?;
         insert(groups, KEY, Self::generate(&groups.settings().cluster_id, key, now())?).await
     }
 

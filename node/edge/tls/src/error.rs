@@ -2,7 +2,6 @@
 
 use std::{io, path::PathBuf};
 
-use protocol::level::NotFinalized;
 use raft_store::StoreError;
 use whisp_cluster::{documents::DocumentError, raft::ProposeError};
 
@@ -31,8 +30,6 @@ pub enum TlsError {
     #[error(transparent)]
     Rustls(#[from] rustls::Error),
     #[error(transparent)]
-    NotFinalized(#[from] NotFinalized),
-    #[error(transparent)]
     Propose(#[from] ProposeError),
     #[error(transparent)]
     Document(#[from] DocumentError),
@@ -43,6 +40,6 @@ pub enum TlsError {
 impl TlsError {
     /// Whether repeating the request cannot help.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused(_) | Self::NotFinalized(_))
+        matches!(self, Self::Refused(_))
     }
 }

@@ -29,7 +29,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use protocol::level::FeatureLevel;
 use rustls::{ServerConfig, crypto::ring::Ticketer};
 use tokio::runtime::Handle;
 pub use whisp_admin_api::{CertificateReport as Status, CertificateSource as Source, CertificateStatus};
@@ -128,7 +127,7 @@ impl Certificates {
 
     /// The certificate of a claimed label's full name or a granted domain. `None` if no public one is to be expected.
     pub fn of_host(&self, host: &str) -> Option<HostCertificate> {
-        let Cluster { served, groups, .. } = &self.cluster;
+        let served = &self.cluster.served;
         if self.has_public_certificate(host) {
             return Some(HostCertificate::Ready);
         }
@@ -142,10 +141,7 @@ impl Certificates {
         if !served.is_label(host) || managed.by_domain.contains_key(host) {
             return served.has_acme.then_some(HostCertificate::Pending);
         }
-        served.orders_labels.then(|| match groups.require_level(FeatureLevel::V4, "Certificates for labels need") {
-            Ok(()) => HostCertificate::Pending,
-            Err(error) => HostCertificate::Delayed { cause: error.to_string() },
-        })
+        served.orders_labels.then_some(HostCertificate::Pending)
     }
 
     /// A host name whose certificate clients can be expected to trust without setup.

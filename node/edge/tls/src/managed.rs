@@ -44,13 +44,11 @@ impl Managed {
         let (next, delay) = match self.next(&previous).await {
             Ok(next) => (next, MAX_SLEEP),
             Err(error) => {
-                // Finalizing wakes this task.
-                let delay = if matches!(error, TlsError::NotFinalized(_)) { MAX_SLEEP } else { RETRY_DELAY };
                 let problem = format!("cannot update the certificates from ACME and the cluster's CA: {error}");
                 if !previous.problems.contains(&problem) {
                     tracing::warn!("{problem}");
                 }
-                (ManagedSet { problems: vec![problem], ..previous }, delay)
+                (ManagedSet { problems: vec![problem], ..previous }, RETRY_DELAY)
             }
         };
         *self.cluster.served.managed.write() = next;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{EntityName, command::MetaKey, document::Document, level::FeatureLevel};
+use protocol::{EntityName, command::MetaKey, document::Document};
 use whisp_gateway::{
     domains::Grant,
     hosts::{CLAIMS, Claim},
@@ -58,9 +58,7 @@ impl NameOrigin {
 
 /// The configured domains, granted domains and claimed labels that the operator's certificates do not cover.
 pub(crate) async fn wanted(cluster: &Cluster) -> Result<BTreeMap<String, NameOrigin>, TlsError> {
-    // A node of release 0.3 would not serve a label's certificate, nor count its own orders.
-    let has_labels = *cluster.served.orders_labels && cluster.groups.has_level(FeatureLevel::V4);
-    let apps_domain = Option::clone(&cluster.served.apps_domain).filter(|_| has_labels);
+    let apps_domain = Option::clone(&cluster.served.apps_domain).filter(|_| *cluster.served.orders_labels);
     let mut names = read(&cluster.groups, move |groups| {
         let mut names = BTreeMap::new();
         if let Some(apps_domain) = apps_domain {

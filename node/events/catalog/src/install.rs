@@ -6,10 +6,7 @@ mod tests;
 
 use std::time::Duration;
 
-use protocol::{
-    command::{MetaKey, MetaTxn},
-    level::Feature,
-};
+use protocol::command::{MetaKey, MetaTxn};
 use raft_store::StoreError;
 use tokio::runtime::Handle;
 use whisp_base::{
@@ -43,26 +40,18 @@ enum InstallError {
     NoSpace,
 }
 
-/// Brings the stored catalog up to this binary's. Returns when that is done, or else leaves it to a task on `runtime`:
-/// if the cluster is not finalized, or the write does not commit soon.
+/// Brings the stored catalog up to this binary's. Returns when that is done, or else leaves it to a task on `runtime`
+/// if the write does not commit soon.
 #[boxed]
 pub async fn install(groups: &Groups, deleted: Deleted, runtime: &Handle) {
-    let is_finalized = groups.require(Feature::Feeds).is_ok();
     let task = loops::CATALOG.spawn(runtime, groups.clone(), move |groups| async move {
-        groups.stopped().run_until_cancelled(install_when_finalized(&groups, deleted)).await;
+        groups.stopped().run_until_cancelled(insist(&groups, deleted)).await;
     });
-    if is_finalized {
-        // The task continues after a timeout, and logs its own failures.
-        let _ = tokio::time::timeout(STARTUP_TIMEOUT, task).await;
-    }
+    // The task continues after a timeout, and logs its own failures.
+    let _ = tokio::time::timeout(STARTUP_TIMEOUT, task).await;
 }
 
-async fn install_when_finalized(groups: &Groups, deleted: Deleted) {
-    let settings = groups.changed_keys(|key| matches!(key, MetaKey::Setting(_)).then_some(()));
-    while groups.require(Feature::Feeds).is_err() {
-        settings.changed().await;
-        settings.take();
-    }
+async fn insist(groups: &Groups, deleted: Deleted) {
     let mut backoff = BACKOFF;
     while let Err(error) = reconcile(groups, deleted).await {
         tracing::warn!(%error, "failed to install the built-in packages; retrying");

@@ -16,7 +16,6 @@ use protocol::{
     document::{Document, Table},
     entity::Entity,
     feed::{FeedId, Progress},
-    level::FeatureLevel,
     messages,
 };
 use serde::{Deserialize, Serialize};
@@ -99,7 +98,6 @@ impl Feeds {
     ) -> Result<AppScheduleStatus, EntityError> {
         let context = &self.context;
         context.groups.up_to_date(PROPOSE_TIMEOUT).await?;
-        context.groups.require_level(FeatureLevel::V4, "Schedules need")?;
         if context.groups.store().space().is_short() {
             return Err(EntityError::NoSpace);
         }

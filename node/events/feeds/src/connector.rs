@@ -43,25 +43,17 @@ enum ToWorker {
     Cancel(CallId),
 }
 
-/// What the node can decode beyond the first release's messages. It travels as additional members of the feed's JSON,
-/// which older workers ignore and older nodes do not send.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Capabilities {
-    keyed_fires: bool,
-}
-
-/// One JSON object that reads as `feed` and as this node's [`Capabilities`].
+/// One JSON object that reads as `feed`. After a rollback, the connector on disk is that of release 0.7.0, which sends the
+/// keys of events only with the member `keyed_fires`.
 fn feed_json(feed: &Feed) -> String {
     #[derive(Serialize)]
     struct Merged<'a> {
         #[serde(flatten)]
         feed: &'a Feed,
-        #[serde(flatten)]
-        capabilities: Capabilities,
+        keyed_fires: bool,
     }
     // A name, a text and a JSON value always serialize.
-    serde_json::to_string(&Merged { feed, capabilities: Capabilities { keyed_fires: true } }).unwrap_or_default()
+    serde_json::to_string(&Merged { feed, keyed_fires: true }).unwrap_or_default()
 }
 
 #[derive(Serialize, Deserialize)]

@@ -13,7 +13,6 @@ use protocol::{
     feed::{FeedChange, FeedState, Guard, Progress},
     identity::Identity,
     json::Members,
-    level::FeatureLevel,
     ordering::MAX_KEY_BYTES,
 };
 use whisp_base::backoff::Backoff;
@@ -132,8 +131,6 @@ impl<'a> Cursor<'a> {
     /// Takes the next batch, which is not trusted. The previous one must be flushed.
     pub fn offer(&mut self, batch: Batch) -> Result<(), Halt> {
         check_limits(&batch)?;
-        // Any node may have to read the deferred events.
-        let batch = if self.context.groups.has_level(FeatureLevel::V4) { batch } else { batch.without_keys() };
         self.is_partitioned = false;
         let mut allowed = self.fires_left();
         for event in batch.events {

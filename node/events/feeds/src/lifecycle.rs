@@ -14,7 +14,6 @@ use protocol::{
     command::{AuthKeyEntry, MetaKey},
     document::Document,
     entity::Entity,
-    level::Feature,
     messages::phrases::NO_FEED,
 };
 use serde_json::{Value, json};
@@ -88,7 +87,6 @@ impl<'a> Call<'a> {
     ) -> Result<Self, Failure> {
         let trigger = trigger_name(parameters.get("triggerName"), namespace)?;
         context.groups.up_to_date(PROPOSE_TIMEOUT).await.map_err(Unavailable::from)?;
-        context.groups.require(Feature::Feeds).map_err(|error| Failure::Refused(error.to_string()))?;
         let subject = match parameters.get("authKey") {
             None | Some(Value::Null) => context.host.default_subject(namespace),
             Some(key) => {

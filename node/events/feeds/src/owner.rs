@@ -9,7 +9,6 @@ use protocol::{
     EntityName, Revision, codec,
     document::Document,
     identity::{Identity, Subject, UserDeletion},
-    level::FeatureLevel,
 };
 use raft_store::StoreError;
 use whisp_cluster::{
@@ -53,20 +52,11 @@ impl Owner {
     }
 }
 
-/// Whether a feed continues without its creator.
-pub(crate) fn namespaces_own_feeds(groups: &Groups) -> bool {
-    groups.has_level(FeatureLevel::V4)
-}
-
 impl Context {
     /// The owner of the feed that `creator` made in `namespace`, and that is stored at `revision`. Blocking.
     pub fn owner(&self, creator: &str, namespace: &EntityName, revision: Revision) -> Result<Owner, Unavailable> {
         let as_creator = self.user(creator, namespace)?;
-        let (owner, deletion) = if namespaces_own_feeds(&self.groups) {
-            (self.or_colleague(as_creator, namespace)?, UserDeletion::last_user_key(namespace))
-        } else {
-            (as_creator, UserDeletion::key(namespace, creator))
-        };
+        let (owner, deletion) = (self.or_colleague(as_creator, namespace)?, UserDeletion::last_user_key(namespace));
         // Feeds are deleted in the background, and a new user may get the name before that.
         let deleted_at = self.revision(&UserDeletion::meta_key(&deletion))?;
         Ok(if deleted_at.is_some_and(|deleted_at| deleted_at.0 > revision.0) { Owner::Deleted } else { owner })
@@ -87,17 +77,13 @@ impl Context {
         if self.read(move |context| context.has_lost_app(&spec)).await? {
             return self.delete(loaded.revision, loaded.spec()).await.map(drop);
         }
-        let cause = if namespaces_own_feeds(&self.groups) {
-            "the namespace's last user was deleted".to_owned()
-        } else {
-            format!("the user {} was deleted", loaded.subscription.subject)
-        };
+        let cause = "the namespace's last user was deleted";
         let actor = Actor {
             namespace: Some(loaded.spec().namespace().clone()),
             who: "system".to_owned(),
             key: None,
             from: "cluster".to_owned(),
-            request: cause.clone(),
+            request: cause.to_owned(),
         };
         // Log first: the supervisor aborts this task as soon as the deletion is applied.
         tracing::warn!(trigger = %loaded.feed.trigger, cause, "deleting feed");
@@ -165,18 +151,15 @@ impl StoppedFeeds {
             Departure::Block => Owner::Blocked,
             Departure::Delete => Owner::Deleted,
         };
-        let affects_all = namespaces_own_feeds(groups);
-        let owner = if affects_all { leaver.or(scan_users(groups, namespace, Some(subject))?) } else { leaver };
+        let owner = leaver.or(scan_users(groups, namespace, Some(subject))?);
         let mut stopped = Self::default();
         let triggers = match owner {
             Owner::Allowed(_) => return Ok(stopped),
             Owner::Blocked => &mut stopped.suspended,
             Owner::Deleted => &mut stopped.deleted,
         };
-        let visited = groups.visit_documents::<Subscription>(&format!("{namespace}/"), |key, feed| {
-            if affects_all || feed.value.subject == subject {
-                triggers.push(app_of(&key).map(|app| format!("the schedules of {app}")).unwrap_or(key));
-            }
+        let visited = groups.visit_documents::<Subscription>(&format!("{namespace}/"), |key, _| {
+            triggers.push(app_of(&key).map(|app| format!("the schedules of {app}")).unwrap_or(key));
             ControlFlow::Continue(())
         });
         visited.map_err(|error| StoreError::Unreadable { what: "a feed".to_owned(), cause: error.to_string() })?;

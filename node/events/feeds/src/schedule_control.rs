@@ -9,7 +9,6 @@ use protocol::{
     command::MetaKey,
     entity::{Entity, RuleStatus},
     feed::{FeedChange, Guard},
-    level::FeatureLevel,
     messages,
     spelling::shown,
 };
@@ -128,8 +127,6 @@ impl Schedules {
     async fn update(&self, name: &str, change: fn(&Loaded) -> Subscription) -> Result<ScheduleSummary, EntityError> {
         for _ in 0..ATTEMPTS {
             let loaded = self.find(name).await?;
-            // An older node would end the pause when it changes the schedule.
-            self.context.groups.require_level(FeatureLevel::V5, "Pausing a schedule needs")?;
             if loaded.subscription.has_ended() {
                 return Err(EntityError::conflict("The schedule has ended. `whisp trigger update` starts it again."));
             }

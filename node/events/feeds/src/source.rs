@@ -112,11 +112,6 @@ pub trait Source: Send + Sync {
         None
     }
 
-    /// The name of an option in `config` that nodes below feature level 3 would ignore or misread.
-    fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {
-        None
-    }
-
     /// Adds to `config` what [`Connector::update`] must know about the `previous` one. The result is not stored.
     fn add_previous(&self, _config: &mut Value, _previous: &Value) {}
 
@@ -234,13 +229,4 @@ impl Event {
     }
 }
 
-impl Batch {
-    /// The batch as releases before feature level 4 can decode it.
-    pub(crate) fn without_keys(self) -> Self {
-        let without_keys = |event: Event| match event {
-            Event::KeyedFire(payload, _) => Event::Fire(payload),
-            other => other,
-        };
-        Self { events: self.events.into_iter().map(without_keys).collect(), position: self.position }
-    }
-}
+impl Batch {}

@@ -12,7 +12,7 @@ use crate::{
     Feeds,
     context::{Context, Unavailable},
     monitor::{GetHealth, Health, State},
-    owner::{Owner, namespaces_own_feeds},
+    owner::Owner,
     source::Delivery,
     subscription::Subscription,
 };
@@ -107,7 +107,7 @@ pub(crate) async fn statuses(
     let mut health: HashMap<String, Option<Health>> = health.into_iter().flatten().collect();
     let status = |(owner, feed): &(Owner, Subscription)| {
         let key = feed.spec.key();
-        let mut status = render(feed, suspension(context, owner), states.next().flatten(), health.remove(&key));
+        let mut status = render(feed, suspension(owner), states.next().flatten(), health.remove(&key));
         status["node"] = placement.owner(&key).and_then(|node| context.changes.node_name(node)).into();
         if let Owner::Allowed(identity) = owner {
             status["subject"] = identity.subject.as_str().into();
@@ -123,11 +123,10 @@ pub(crate) async fn statuses(
 }
 
 /// Why a feed with this `owner` is suspended, if it is.
-fn suspension(context: &Context, owner: &Owner) -> Option<&'static str> {
+fn suspension(owner: &Owner) -> Option<&'static str> {
     match owner {
         Owner::Allowed(_) => None,
-        Owner::Blocked if namespaces_own_feeds(&context.groups) => Some("Every user of the namespace is blocked."),
-        Owner::Blocked => Some("The feed's owner is blocked."),
+        Owner::Blocked => Some("Every user of the namespace is blocked."),
         Owner::Deleted => Some("The feed is being deleted."),
     }
 }

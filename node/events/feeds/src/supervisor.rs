@@ -26,7 +26,7 @@ use crate::{
     changes::Dirty,
     context::{Context, Unavailable},
     monitor::{Monitor, State},
-    owner::{Owner, namespaces_own_feeds},
+    owner::Owner,
     placement::Placement,
     schedule, secrets,
     source::{Delivery, Source},
@@ -53,8 +53,6 @@ struct Supervisor {
     /// False if the cluster certainly has no feeds.
     has_feeds: bool,
     needs_scan: bool,
-    /// As last seen. Finalizing resumes the feeds of blocked users who have a colleague.
-    namespaces_own_feeds: bool,
     /// Feeds to load or drop.
     outdated: BTreeSet<Key>,
     slots: HashMap<Key, Slot>,
@@ -109,7 +107,6 @@ pub(crate) async fn run(context: Arc<Context>, stopping: CancellationToken) {
         placement: Placement::default(),
         has_feeds: false,
         needs_scan: true,
-        namespaces_own_feeds: false,
         outdated: BTreeSet::new(),
         slots: HashMap::new(),
         timers: BTreeSet::new(),
@@ -161,9 +158,6 @@ impl Supervisor {
     }
 
     fn note(&mut self, Dirty { everything, feeds, subjects, secrets, apps }: Dirty) {
-        let was_finalized = !self.namespaces_own_feeds && namespaces_own_feeds(&self.context.groups);
-        self.namespaces_own_feeds |= was_finalized;
-        let everything = everything || was_finalized;
         let placement = self.context.placement();
         self.needs_scan |= everything || placement != self.placement;
         self.placement = placement;

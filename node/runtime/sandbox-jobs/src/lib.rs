@@ -11,7 +11,6 @@
 //! | `large_output.rs` | takes the large files out of the code |
 //! | `files.rs`, `output.rs` | walks and prunes the project, and packs it |
 //! | `launch_exec.rs` | `whisp launch-exec`, the runtime of an action that is an executable |
-//! | `legacy.rs` | `whisp run-build`, for a running node of release 0.3.0 |
 
 pub mod archive;
 mod environment;
@@ -19,7 +18,6 @@ mod files;
 mod inputs;
 mod large_output;
 pub mod launch_exec;
-pub mod legacy;
 mod output;
 mod proxy;
 mod registries;

@@ -22,11 +22,6 @@ pub(super) fn find(node: &Diagnosis) -> Result<Vec<Problem>, TableError> {
     }
     problems.extend(members.held_retention());
     problems.extend(members.pending_restarts());
-    let labels = &node.settings.started().labels;
-    if (labels.zone.is_some() || !labels.tags.is_empty()) && !node.groups.has_level(Roster::LEVEL) {
-        let message = format!("this node's zone and tags have no effect below feature level {}", Roster::LEVEL);
-        problems.push(warning(ZONES, message, "upgrade every node and run `whisp cluster finalize`"));
-    }
     if let ClockVerdict::Disputed { spread_ms } = node.clocks.verdict() {
         let message = format!("the nodes' clocks are {} apart, and no majority agrees", span(spread_ms));
         let fix = "synchronize the clocks, and start or remove the nodes that are down; until then, schedules \

@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use protocol::{
     EntityName,
-    level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -19,8 +18,6 @@ use crate::admin::AdminState;
 /// A container that outlasts this has a call, and the next survey finds it.
 const END_TIMEOUT: Duration = Duration::from_secs(8);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Release 0.6.0 does not serve the call. It stops a deleted user's functions after 5 s without a call, and 2 s of grace.
-const OLDER_NODES_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Step {
@@ -47,11 +44,7 @@ pub(super) async fn count(admin: &AdminState, namespace: &EntityName) -> Result<
 
 /// Waits for the containers to end, for a limited time. The next survey finds what is left.
 pub(super) async fn end(admin: &AdminState, namespace: &EntityName) -> Result<(), ProposeError> {
-    let answers = everywhere(admin, namespace, Step::End).await?;
-    if !admin.nodes.groups.has_level(FeatureLevel::V7) && answers.iter().any(MemberAnswer::is_unserved) {
-        tokio::time::sleep(OLDER_NODES_WAIT).await;
-    }
-    Ok(())
+    everywhere(admin, namespace, Step::End).await.map(drop)
 }
 
 async fn everywhere(

@@ -11,7 +11,6 @@ use protocol::{
     command::MetaKey,
     document::{Document, Table},
     identity::UserDeletion,
-    level::FeatureLevel,
     purge::PurgeMarker,
 };
 use raft_store::MetaReader;
@@ -34,7 +33,7 @@ pub(super) async fn write(admin: &AdminState, namespace: &EntityName) -> Result<
     foreign_feeds::detach(admin, namespace).await?;
     let generation = purges.generations().current(namespace).number;
     let written_at = survey::read(admin, namespace, revision).await?;
-    if groups.has_level(FeatureLevel::V7) && !is_current(written_at, generation) {
+    if !is_current(written_at, generation) {
         // A user that is created meanwhile belongs to this generation, and so loses nothing.
         let deleted_at = (generation > 0).then_some(Revision(generation));
         let conditions = vec![

@@ -16,7 +16,6 @@ use protocol::{
     delay::DelayedSelection,
     document::Table,
     entity::Collection,
-    level::{Feature, FeatureLevel},
     peer::leader::Which,
     purge::PurgeOp,
 };
@@ -57,14 +56,12 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
         }
     }
     // Work goes next, while the limits still say whether its records are stored.
-    if groups.require(Feature::Cancellation).is_ok() {
-        let active = invoker.active(survey::all_active(namespace)).await?;
-        require_no_user(admin, namespace).await?;
-        for some in active.chunks(CONCURRENT_CANCELLATIONS) {
-            try_join_all(some.iter().map(|active| invoker.cancel(namespace, active.current.id))).await?;
-            if began.elapsed() >= WORK_TIME {
-                return Ok(());
-            }
+    let active = invoker.active(survey::all_active(namespace)).await?;
+    require_no_user(admin, namespace).await?;
+    for some in active.chunks(CONCURRENT_CANCELLATIONS) {
+        try_join_all(some.iter().map(|active| invoker.cancel(namespace, active.current.id))).await?;
+        if began.elapsed() >= WORK_TIME {
+            return Ok(());
         }
     }
     require_no_user(admin, namespace).await?;
@@ -97,18 +94,12 @@ pub(super) async fn run(admin: &AdminState, namespace: &EntityName, who: &str) -
     let ending = Instant::now();
     containers::end(admin, namespace).await?;
     let deadline = began + WORK_TIME + ending.elapsed();
-    if groups.has_level(FeatureLevel::V3) {
-        remove_activity(admin, namespace, deadline).await?;
-    }
-    Ok(())
+    remove_activity(admin, namespace, deadline).await
 }
 
 /// Removes a batch of maps, and returns whether there were any.
 async fn remove_maps(admin: &AdminState, namespace: &EntityName) -> Result<bool, AdminError> {
     let groups = &admin.nodes.groups;
-    if !groups.has_level(FeatureLevel::V5) {
-        return Ok(false);
-    }
     let maps = groups.maps(namespace, None, BATCH_KEYS as u32).await?;
     require_no_user(admin, namespace).await?;
     try_join_all(maps.iter().map(|map| whisp_invoke::maps::purge(groups, map))).await?;

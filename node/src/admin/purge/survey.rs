@@ -9,14 +9,12 @@ use protocol::{
     document::{Document, Table},
     entity::Collection,
     identity::UserDeletion,
-    level::{Feature, FeatureLevel},
     peer::leader::{Found, Query, Which},
     purge::Remainder,
-    usage::{DAY_MS, EXTRA_RETENTION_DAYS, UsageQuery},
 };
 use raft_store::{MetaReader, StoreError};
 use whisp_admin_api::{Kept, Leftovers};
-use whisp_base::{clock, task};
+use whisp_base::task;
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, quotas::WorkerQuota};
 use whisp_gateway::{domains, hosts};
@@ -162,9 +160,7 @@ impl Survey {
 
     /// Adds what the namespace's shard and the nodes hold.
     pub async fn add_activity(&mut self, admin: &AdminState) -> Result<(), ProposeError> {
-        if admin.nodes.groups.has_level(FeatureLevel::V3) {
-            Box::pin(self.ask_nodes(admin, Step::Flush)).await?;
-        }
+        Box::pin(self.ask_nodes(admin, Step::Flush)).await?;
         Box::pin(self.add_shard(admin)).await?;
         // Apps and the notes of deleted users came with the same feature level.
         if self.had_user {
@@ -180,45 +176,19 @@ impl Survey {
         let (groups, invoker, namespace) =
             (&admin.nodes.groups, &admin.nodes.invoker, self.leftovers.namespace.clone());
         let activations = Activations::new(groups.clone());
-        if groups.require(Feature::Cancellation).is_ok() {
-            let unfinished = activations.unfinished(all_active(&namespace)).await?;
-            self.removable("unfinished_activations", unfinished.len() as u64);
-        }
-        if groups.has_level(FeatureLevel::V5) {
-            self.removable("maps", groups.map_usage(&namespace).await?.maps.into());
-        }
+        let unfinished = activations.unfinished(all_active(&namespace)).await?;
+        self.removable("unfinished_activations", unfinished.len() as u64);
+        self.removable("maps", groups.map_usage(&namespace).await?.maps.into());
         self.removable("delayed_calls", DelayedCalls(invoker).count(&namespace, None).await?);
         self.removable("dead_letters", invoker.dead_letters().size(&namespace).await?.count);
 
         let records = activations.count(&namespace, Which::default()).await?;
-        if !groups.has_level(FeatureLevel::V3) {
-            return self.add_unpurgeable(admin, records).await;
-        }
         self.removable("activation_records", records);
         let remainder = remainder(admin, &namespace).await?;
         self.removable("state_keys", remainder.kv_keys);
         self.removable("usage_days", remainder.usage_days);
         self.removable("gateway_usage_days", remainder.api_usage_days);
         self.removable("idempotency_keys", remainder.idempotency_keys);
-        Ok(())
-    }
-
-    /// Below feature level 3, a shard cannot remove a namespace.
-    async fn add_unpurgeable(&mut self, admin: &AdminState, records: u64) -> Result<(), ProposeError> {
-        const UNTIL: &str = "readable by a later user until a purge after `whisp cluster finalize`";
-        let (groups, retention) = (&admin.nodes.groups, admin.diagnosis.settings.current().activations.retention);
-        self.kept("activation_records", Some(records), UNTIL);
-        if groups.require(Feature::Usage).is_ok() {
-            let (namespace, last_day) = (&self.leftovers.namespace, (clock::unix_ms() / DAY_MS) as u32);
-            let days = (retention.as_millis() as u64).div_ceil(DAY_MS) as u32 + EXTRA_RETENTION_DAYS;
-            let first_day = last_day.saturating_sub(days + 1);
-            let query = UsageQuery { namespace: Some(namespace.clone()), first_day, last_day, after: None, limit: 1 };
-            match groups.query(groups.shard_of(namespace), Query::Usage(query)).await? {
-                Found::Usage(rows) if rows.is_empty() => {}
-                Found::Usage(_) => self.kept("usage_totals", None, UNTIL),
-                found => return Err(unexpected(&found)),
-            }
-        }
         Ok(())
     }
 

@@ -54,9 +54,6 @@ fn image_files(content: &ActionContent) -> Result<Vec<CodeFile>, ApiError> {
 pub fn image_support(call: &Call) -> ImageSupport {
     let entities = &call.state.entities;
     let unavailable = |reason: String| ImageSupport { available: false, reason: Some(reason), architectures: None };
-    if let Err(error) = images::check_level(entities) {
-        return unavailable(error.text().to_string());
-    }
     if !call.state.services.builds.takes_images {
         return unavailable(NEEDS_SANDBOX.to_owned());
     }

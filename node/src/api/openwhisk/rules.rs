@@ -8,7 +8,6 @@ use protocol::{
         rule::{RuleBody, RuleDocument},
     },
     json::Members,
-    level::Feature,
 };
 use whisp_entities::resolve::purged::PurgedNamespaces;
 
@@ -43,7 +42,6 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 /// 409 already exists, another kind of entity, or changed · 413.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
-    call.state.groups.require(Feature::Rules)?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
     let (body, permit) = body.decode(|body| Ok(RuleBody::from_json(&Members::parse(body.text()?)?)?)).await?;
     collections::check_sizes(call, None, body.annotations.as_ref()).await?;

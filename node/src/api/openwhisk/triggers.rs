@@ -8,7 +8,6 @@ use protocol::{
         trigger::{TriggerBody, TriggerDocument, TriggerSummary},
     },
     json::Members,
-    level::Feature,
 };
 
 use crate::api::request::{
@@ -41,7 +40,6 @@ pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, 
 /// entity · 413.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&name.path.namespace, &name)?;
-    call.state.groups.require(Feature::Triggers)?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;
     let (body, permit) = body.decode(|body| Ok(TriggerBody::from_json(&Members::parse(body.text()?)?)?)).await?;
     collections::check_sizes(call, body.parameters.as_ref(), body.annotations.as_ref()).await?;

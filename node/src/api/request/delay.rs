@@ -1,6 +1,6 @@
 //! The parameters `delay` and `at`, with which a call starts later.
 
-use protocol::delay::{LEVEL, MAX_DELAY_MS};
+use protocol::delay::MAX_DELAY_MS;
 use whisp_base::{
     clock,
     units::{HumanDuration, parse_unix_ms},
@@ -60,9 +60,7 @@ impl Delay {
         if call.query.boolean("blocking", false)? {
             return Err(ApiError::query("blocking", "a delayed call cannot be blocking"));
         }
-        let delay = Self::parse(&call.query, clock::unix_ms())?;
-        call.state.groups.require_level(LEVEL, "Delayed calls need")?;
-        Ok(delay)
+        Self::parse(&call.query, clock::unix_ms())
     }
 
     fn parse(query: &Query, now_ms: u64) -> Result<Self, ApiError> {

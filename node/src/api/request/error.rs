@@ -6,7 +6,7 @@ use protocol::{
     error::Malformed,
     idempotency::KeyRefusal,
     json::{ObjectError, ObjectWriter},
-    level::{LevelTooLow, NotFinalized},
+    level::LevelTooLow,
     messages,
 };
 use whisp_cluster::raft::ProposeError;
@@ -206,12 +206,6 @@ impl From<ArgumentsError> for ApiError {
 
 impl From<LevelTooLow> for ApiError {
     fn from(error: LevelTooLow) -> Self {
-        EntityError::from(error).into()
-    }
-}
-
-impl From<NotFinalized> for ApiError {
-    fn from(error: NotFinalized) -> Self {
         EntityError::from(error).into()
     }
 }

@@ -18,7 +18,6 @@ use prometheus_client::{
 use protocol::{
     ActivationId, FullyQualifiedName,
     idempotency::{Fingerprint, KeyClaim, KeyDigest, KeyRefusal},
-    level::Feature,
 };
 use sha2::{Digest, Sha256};
 use whisp_base::{clock, live::LiveSetting, metrics::list};
@@ -93,7 +92,6 @@ impl<'a> KeyedRequest<'a> {
         payload: &str,
     ) -> Result<Option<Self>, ApiError> {
         let Some(key) = parse(call.headers())? else { return Ok(None) };
-        call.state.groups.require(Feature::IdempotencyKeys)?;
         let service = &call.state.services.idempotency;
         let version = call.query.get("version").unwrap_or_default();
         let payload = protocol::json::compact(payload);

@@ -8,7 +8,6 @@ use actix_web::{
 };
 use protocol::{
     ErrorCode, TransactionId,
-    level::FeatureLevel,
     ordering::{self, MAX_KEY_BYTES},
 };
 use whisp_entities::auth::AdmittedInput;
@@ -33,7 +32,6 @@ const UNCONFIRMED: &str = "The call was not confirmed in time, and may still run
 /// 400 for a malformed key, or if the cluster's feature level is too low.
 pub(crate) fn key_of(call: &Call) -> Result<Option<&str>, ApiError> {
     let Some(key) = parse(call.headers())? else { return Ok(None) };
-    call.state.groups.require_level(FeatureLevel::V4, "Ordering keys need")?;
     Ok(Some(key))
 }
 

@@ -7,9 +7,8 @@ use actix_web::HttpResponse;
 use protocol::call_stats::Refusals;
 use protocol::{
     EntityName, ErrorCode,
-    call_stats::{CallType, LEVEL, MAX_SERIES, SummaryQuery},
+    call_stats::{MAX_SERIES, SummaryQuery},
     peer::leader::Which,
-    rule_log,
 };
 use tokio::time::timeout;
 use whisp_admin_api::Prices;
@@ -80,9 +79,8 @@ impl ActivationStats {
 pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let service = &call.state.services.activation_stats;
-    let has_counts = call.state.groups.has_level(LEVEL);
-    let StatsRequest { range, query, max_actions } = StatsRequest::parse(call, has_counts)?;
-    let periods = range.counted_periods(call.received_ms).filter(|_| has_counts);
+    let StatsRequest { range, query, max_actions } = StatsRequest::parse(call)?;
+    let periods = range.counted_periods(call.received_ms);
     if periods.is_some() {
         service.counts.flush_cluster(&namespace).await;
     }
@@ -117,12 +115,11 @@ fn describe_refusals(mut rows: Vec<(Arc<str>, Refusals)>, limit: usize) -> Vec<R
     rows.into_iter().take(limit).map(describe).collect()
 }
 
-/// `GET …/metrics?format=`: 200 · 400, also until finalize · 403 not the caller's · 429 too many at once · 503.
+/// `GET …/metrics?format=`: 200 · 400 · 403 not the caller's · 429 too many at once · 503.
 pub(crate) async fn scrape(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let service = &call.state.services.activation_stats;
     let format = exposition::format(call.request())?;
-    call.state.groups.require_level(LEVEL, "The metrics of functions need")?;
     service.counts.flush_cluster(&namespace).await;
 
     let _permit = service.acquire_permit(&namespace).await?;
@@ -139,20 +136,14 @@ struct StatsRequest {
 }
 
 impl StatsRequest {
-    fn parse(call: &Call, has_counts: bool) -> Result<Self, ApiError> {
+    fn parse(call: &Call) -> Result<Self, ApiError> {
         let Which { name, since_ms, upto_ms } = activation_query(&call.query)?;
         let upto = upto_ms.unwrap_or(call.received_ms);
         let since = since_ms.unwrap_or(upto.saturating_sub(DEFAULT_RANGE_MS));
         let step = call.query.parsed("step", "a number of milliseconds")?;
-        let range = match has_counts {
-            true => Range::for_counts(since, upto, step, call.received_ms),
-            false => Range::new(since, upto, step),
-        };
+        let range = Range::for_counts(since, upto, step, call.received_ms);
         let range = range.map_err(|error| ApiError::bad_request(error.to_string()))?;
         let call_type = call.query.parsed("type", "function, sequence, composition, app, task or trigger")?;
-        if call_type == Some(CallType::Trigger) {
-            call.state.groups.require_level(rule_log::LEVEL, "The statistics of triggers need")?;
-        }
         let limit = call.query.parsed("limit", "a number")?.unwrap_or(DEFAULT_ACTIONS);
         if limit > MAX_SERIES {
             return Err(ApiError::bad_request(format!("`limit` must be at most {MAX_SERIES}")));

@@ -12,7 +12,6 @@ use protocol::{
     ActivationId, EntityName, ErrorCode,
     cancel::{Active, ActiveQuery, ActiveState},
     command::{ShardOp, ShardReply},
-    level::{Feature, FeatureLevel},
     map::has_accepted,
     ordering::status::Predecessor,
     retry::{RetryOp, RetryReply},
@@ -84,7 +83,6 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     if paging.skip >= MAX_LISTED {
         return Err(ApiError::query("skip", format!("only the oldest {MAX_LISTED} active activations can be listed")));
     }
-    call.state.groups.require(Feature::Cancellation)?;
     let limit = if paging.count { MAX_LISTED } else { MAX_LISTED.min(paging.skip + paging.limit) };
     let query = ActiveQuery { namespace: namespace.clone(), id: None, name, limit: limit as u32 };
     let active = call.state.invoker.active(query).await?;
@@ -124,7 +122,6 @@ pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpR
     let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
     let groups = &call.state.groups;
-    groups.require_level(FeatureLevel::V5, "Early retries need")?;
     if DelayedCalls(&call.state.invoker).get(&namespace, id).await?.is_some() {
         return Err(ApiError::new(ErrorCode::Conflict, IS_DELAYED));
     }
@@ -147,7 +144,6 @@ pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpR
 pub async fn cancel(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
-    call.state.groups.require(Feature::Cancellation)?;
     let answer = |status, id: ActivationId, confirmed| {
         Ok(respond::json(status, &CancelledActivation { activation_id: id.to_string(), confirmed }))
     };

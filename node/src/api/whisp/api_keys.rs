@@ -8,7 +8,7 @@ use actix_web::{
     HttpResponse,
     http::header::{CACHE_CONTROL, HeaderValue},
 };
-use protocol::{ByteSize, EntityName, ErrorCode, level::Feature};
+use protocol::{ByteSize, EntityName, ErrorCode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
@@ -53,7 +53,6 @@ impl<'a> KeyCall<'a> {
     pub fn new(call: &'a Call, namespace: &EntityName) -> Result<Self, ApiError> {
         let gateway = &call.state.services.gateway;
         call.must_own(namespace, namespace)?;
-        call.state.groups.require(Feature::Apis)?;
         Ok(Self { call, gateway })
     }
 

@@ -9,7 +9,6 @@ use protocol::{
         ApiResponsesQuery, ApiUsageQuery, CallTotals, GroupBy, Interval, LoggedResponse, MINUTE_MS, OTHER_STATUS,
         Series, SeriesFilter,
     },
-    level::Feature,
     peer::leader::{Found, Query},
 };
 use serde_json::json;
@@ -178,8 +177,6 @@ fn status_range(text: &str) -> Option<(u16, u16)> {
 
 async fn ask(call: &Call, namespace: &EntityName, query: Query) -> Result<Found, ApiError> {
     let groups = &call.state.groups;
-    // A leader of the previous release could not decode the query.
-    groups.require(Feature::Apis)?;
     let shard = groups.shard_of(namespace);
     Ok(call.limit_read(Some(shard), groups.query(shard, query)).await?)
 }

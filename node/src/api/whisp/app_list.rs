@@ -8,7 +8,6 @@ use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
     app::App,
     entity::{Action, Entity},
-    level::FeatureLevel,
 };
 use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use whisp_entities::{EntityError, resolved::ResolvedAction};
@@ -91,7 +90,7 @@ async fn complete(
             Err(error) if error.code() == ErrorCode::NotFound => {}
             Err(error) => return Err(error.into()),
         }
-        app.rollout = call.state.groups.has_level(FeatureLevel::V4).then_some(summary.rollout);
+        app.rollout = Some(summary.rollout);
     }
     if !call.query.boolean("status", false)? {
         return Ok(apps);

@@ -24,6 +24,6 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
     match call.state.groups.audit_trail(Trails::Of(namespace), before, limit).await {
         Ok(entries) => Ok(respond::ok(&entries)),
         Err(AuditError::Failed(error)) => Err(error.into()),
-        Err(error @ (AuditError::Limit | AuditError::NotFinalized(_))) => Err(ApiError::bad_request(error.to_string())),
+        Err(error @ AuditError::Limit) => Err(ApiError::bad_request(error.to_string())),
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use whisp_base::fair_permits::{FairPermit, FairPermits};
 use whisp_cluster::{audit::acting, data_key::DataKey};
 use whisp_containers::{
-    backend::process::builds::{BuildError, BuildEvent, BuildOptions, Builder, QueuedBuild},
+    backend::process::builds::{BuildError, BuildEvent, Builder, QueuedBuild},
     runtime::archive::listing::{self, ListedFile},
 };
 use whisp_entities::{
@@ -73,12 +73,12 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
         max_code_bytes: Some(max_code_size(call).bytes()),
         uploaded_images: Some(large_code::image_support(call)),
         streams: true,
-        versioned_schedules: call.state.groups.has_level(FeatureLevel::V5),
+        versioned_schedules: true,
         hides_fingerprints: call.state.groups.has_level(FeatureLevel::V8),
         forks: true,
         plans: true,
         programs: true,
-        toolchains: call.state.groups.has_level(FeatureLevel::V4),
+        toolchains: true,
         checks: !call.state.services.builds.is_simulated,
         ..BuildSupport::default()
     };
@@ -289,7 +289,6 @@ pub async fn admit_read(call: &Call, size: u64) -> Option<FairPermit<'static>> {
 }
 
 fn builder(call: &Call) -> Result<&Arc<Builder>, ApiError> {
-    call.state.entities.check_build_level()?;
     let builder = call.state.services.builds.builder.as_ref();
     builder.map_err(|reason| {
         ApiError::bad_request(format!("This node cannot build because {reason}. Upload code that is already built."))

@@ -8,7 +8,6 @@ use protocol::{
     FullyQualifiedName,
     entity::{Exec, Parameters},
     json::Members,
-    level::FeatureLevel,
 };
 use whisp_entities::{
     actions::{PutAction, build::BuildScope, candidate::Candidate},
@@ -59,7 +58,7 @@ pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Resu
     let load = LoadCheck { invoker: &call.state.invoker, action: &action };
     let peers = if scope.is_some() { load.better_builders() } else { load.better_nodes() };
     let is_placed = call.request().headers().contains_key(PLACED_HEADER);
-    if !is_placed && !peers.is_empty() && call.state.groups.has_level(FeatureLevel::V5) {
+    if !is_placed && !peers.is_empty() {
         return relay::forward_bytes(call, &peers, bytes, Some(PLACED_HEADER)).await;
     }
     if is_placed && scope.is_some() && !builds::can_build(call, action.action.exec.kind()) {

@@ -106,7 +106,6 @@ impl From<HostError> for ApiError {
             HostError::Taken(text) => Self::new(ErrorCode::Conflict, text),
             HostError::Missing(text) => Self::new(ErrorCode::NotFound, text),
             HostError::Other(GatewayError::Refused(text)) => Self::bad_request(text),
-            HostError::Other(GatewayError::NotFinalized(error)) => error.into(),
             HostError::Other(GatewayError::Propose(error)) => error.into(),
             HostError::Other(GatewayError::Contended) => {
                 Self::unavailable("Too many changes of this namespace are in progress. Try again.")

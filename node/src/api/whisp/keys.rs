@@ -50,11 +50,7 @@ pub async fn create(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
 impl From<KeyError> for ApiError {
     fn from(error: KeyError) -> Self {
         let code = match error {
-            KeyError::Name
-            | KeyError::Lifetime
-            | KeyError::TooMany
-            | KeyError::NotSignedIn
-            | KeyError::NotFinalized(_) => ErrorCode::BadRequest,
+            KeyError::Name | KeyError::Lifetime | KeyError::TooMany | KeyError::NotSignedIn => ErrorCode::BadRequest,
             KeyError::NoUser(_) => ErrorCode::Forbidden,
             KeyError::SignInRate | KeyError::TooManySignIns => ErrorCode::TooManyRequests,
             KeyError::Exists(_) => ErrorCode::Conflict,

@@ -91,7 +91,6 @@ async fn route(
     let (route, PathArguments { name, .. }) =
         StateRoute::find(call.method().as_str(), path).ok_or_else(ApiError::no_route)?;
     roles::require_for(&call.access, route)?;
-    call.state.groups.require_level(FeatureLevel::V3, "State needs")?;
     let kv = &call.state.services.kv;
     match route {
         StateRoute::GetSize => size(call, kv).await,

@@ -10,7 +10,6 @@ use protocol::{
     call_stats::http_status,
     cancel::{Active, ActiveState},
     idempotency::Outcome,
-    level::FeatureLevel,
     map::{has_accepted, is_map},
     peer::leader::Which,
     request_id,
@@ -34,7 +33,6 @@ const NOT_KEPT: &str = "Nothing in this namespace has this ID. A request is kept
     the action, as with 401, 404, 413 or 429, is not kept. A call through the API is found by its activation ID, and \
     leaves no record if its user is blocked or deleted. Records expire, and the cluster can be set to store fewer.";
 const DEAD_LETTER: &str = "It has failed, and `whisp dlq show` with this ID shows its dead letter.";
-const NOT_INDEXED: &str = " Until the cluster's upgrade is finalized, no request ID can be found.";
 const BACKLOG_FULL: &str = "It is due, and waits for room in the namespace's backlog or under its concurrency limit.";
 /// A due call that still waits after this long has not merely missed a commit.
 const OVERDUE_MS: u64 = 1000;
@@ -51,8 +49,7 @@ pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, Api
     let lookup = Lookup { call, namespace: &namespace };
     let found = call.limit_read(Some(call.state.groups.shard_of(&namespace)), lookup.find(id)).await?;
     let Some(LookupResult { kind, id, name, progress, mut attempts, others }) = found else {
-        let more: &str = if call.state.groups.has_level(request_id::LEVEL) { "" } else { NOT_INDEXED };
-        return Err(ApiError::new(ErrorCode::NotFound, format!("{NOT_KEPT}{more}")));
+        return Err(ApiError::new(ErrorCode::NotFound, NOT_KEPT));
     };
     task_commands::hide_in_records(call.access.role, &mut attempts);
     let attempts: Vec<ActivationSummary<'_>> = attempts.iter().map(ActivationSummary).collect();
@@ -174,9 +171,6 @@ impl Lookup<'_> {
     /// The map `id`, or the one that has the item `id`.
     async fn map(&self, id: ActivationId) -> Result<Option<Found>, ApiError> {
         let groups = &self.call.state.groups;
-        if !groups.has_level(FeatureLevel::V5) {
-            return Ok(None);
-        }
         let (kind, map) = if is_map(id) {
             (LookupKind::Map, groups.map(self.namespace, id).await?.map(|_| id))
         } else {

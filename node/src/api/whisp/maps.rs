@@ -8,7 +8,6 @@ use std::{
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{
     ActivationId, EntityName, ErrorCode, FullyQualifiedName,
-    level::FeatureLevel,
     map::query::{MapReport, PageEntry, PageQuery, ResultQuery},
 };
 use whisp_entities::{EntityError, auth::Role, resolve::invoked_name};
@@ -54,7 +53,6 @@ pub async fn results(call: &Call, namespace: &EntityName, id: &str) -> Result<Ht
 impl<'a> MapCall<'a> {
     pub fn new(call: &'a Call, namespace: &'a EntityName) -> Result<Self, ApiError> {
         call.must_own(namespace, namespace)?;
-        call.state.groups.require_level(FeatureLevel::V5, "Maps need")?;
         Ok(Self { call, maps: &call.state.services.maps, namespace })
     }
 
@@ -135,10 +133,6 @@ impl<'a> MapCall<'a> {
     pub async fn rerun(&self, id: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
         let id = parse_id(id)?;
         let request = RerunRequest::parse(body.json(self.namespace, MAX_REQUEST).await?.text()?, self.namespace)?;
-        if request.needs_level_6() {
-            let what_needs = "A rerun with other parameters, batches or another reducer needs";
-            self.call.state.groups.require_level(FeatureLevel::V6, what_needs)?;
-        }
         let report = self.maps.get(self.namespace, id).await?;
         let (held, then) = (&report.map.held, request.then.as_ref().or(report.map.options.then.as_ref()));
         let requester = self.admit(&invoked_name(&held.action, held.binding.as_ref()), then).await?;
@@ -220,7 +214,6 @@ impl<'a> MapCall<'a> {
 
     fn indexes(&self) -> Result<Option<Vec<Range<u32>>>, ApiError> {
         let Some(text) = self.call.query.parsed::<String>("indexes", "ranges")? else { return Ok(None) };
-        self.call.state.groups.require_level(FeatureLevel::V6, "Results by their indexes need")?;
         request::ranges(&text).map(Some).map_err(|expected| ApiError::query("indexes", expected))
     }
 

@@ -4,7 +4,6 @@ use actix_web::HttpResponse;
 use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
     cancel::ActiveState,
-    level::FeatureLevel,
     ordering::{OrderingKeys, status::KeyQuery},
 };
 use whisp_public_api::bodies::activations::OrderingKey;
@@ -25,8 +24,6 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     if paging.skip >= MAX_LISTED {
         return Err(ApiError::query("skip", format!("only the oldest {MAX_LISTED} ordering keys can be listed")));
     }
-    // Clients take a 200 to mean that every node keeps the order.
-    call.state.groups.require_level(FeatureLevel::V4, "Ordering keys need")?;
     let query = KeyQuery {
         namespace: namespace.clone(),
         action: stored_action_name(call, &namespace).await?,

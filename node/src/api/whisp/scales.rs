@@ -1,8 +1,7 @@
 //! `…/scales/[{package}/]{name}`: how many workers an app runs. Not in OpenWhisk.
 
 use actix_web::HttpResponse;
-use protocol::{ByteSize, FullyQualifiedName, level::FeatureLevel};
-use whisp_entities::EntityError;
+use protocol::{ByteSize, FullyQualifiedName};
 use whisp_public_api::bodies::apps::ScaleRequest;
 
 use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
@@ -12,7 +11,6 @@ const MAX_BODY: ByteSize = ByteSize::kib(16);
 /// `GET`: 200 the workers · 400 below feature level 4 · 403 not the caller's · 404 no such app.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
-    call.state.groups.require_level(FeatureLevel::V4, "Workers need").map_err(EntityError::from)?;
     Ok(respond::ok(&call.state.entities.scale(name).await?))
 }
 

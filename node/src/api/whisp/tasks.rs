@@ -10,7 +10,6 @@ use futures_util::FutureExt;
 use protocol::{
     ActivationId, ByteSize, EntityName, ErrorCode, FullyQualifiedName,
     app::processes::{RUN, check_command, check_task_timeout},
-    level::FeatureLevel,
     messages,
 };
 use whisp_base::clock;
@@ -45,7 +44,6 @@ fn task_spec(request: TaskRequest, is_interactive: bool) -> Result<TaskSpec, Str
 pub async fn submit(call: &Call, namespace: EntityName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let (invoker, namespace) = (&call.state.invoker, &call.caller.namespace);
-    call.state.groups.require_level(FeatureLevel::V4, "Tasks need")?;
     if call.state.serving.is_draining() {
         return Err(ApiError::unavailable(messages::NODE_STOPS));
     }

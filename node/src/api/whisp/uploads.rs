@@ -57,7 +57,6 @@ pub async fn get(call: &Call, namespace: EntityName, hash: &str) -> Result<HttpR
 fn own(call: &Call, namespace: &EntityName) -> Result<Uploads, ApiError> {
     call.must_own(namespace, namespace)?;
     let uploads = Uploads::new(&call.state.entities, namespace);
-    uploads.check_level()?;
     Ok(uploads)
 }
 

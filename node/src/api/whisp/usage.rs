@@ -28,7 +28,6 @@ impl From<UsageError> for ApiError {
     fn from(error: UsageError) -> Self {
         match error {
             UsageError::Invalid(text) => Self::bad_request(text),
-            UsageError::NotFinalized(error) => error.into(),
             UsageError::Unavailable(error) => error.into(),
         }
     }

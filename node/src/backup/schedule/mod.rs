@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::Context;
 use jiff::Timestamp;
 use prometheus_client::registry::Registry;
-use protocol::{Revision, document::Document, level::FeatureLevel};
+use protocol::{Revision, document::Document};
 use tokio::{runtime::Handle, time::Instant};
 use whisp_admin_api::BackupSelection;
 use whisp_base::{background::loops, clock, task};
@@ -96,7 +96,7 @@ impl Scheduler {
             return Ok(None);
         }
         let groups = &self.source.groups;
-        let Some(session) = groups.session().filter(|_| groups.has_level(FeatureLevel::V3)) else {
+        let Some(session) = groups.session() else {
             return Ok(None);
         };
         // Sessions are read second, so that they include that of the attempt.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use protocol::{
     NodeId, Revision, SessionId,
     document::{Document, Table},
-    level::FeatureLevel,
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::BackupStatus;
@@ -78,10 +77,6 @@ pub struct Problem {
 pub fn problem(groups: &Groups, config: &NodeConfig) -> Option<Problem> {
     let config = config.backups.as_ref()?;
     let problem = |summary, next_step: &str| Some(Problem { summary, next_step: next_step.to_owned() });
-    if !groups.has_level(FeatureLevel::V3) {
-        let summary = "no backups are taken: [backups] needs feature level 3".to_owned();
-        return problem(summary, "upgrade every node, then run `whisp cluster finalize`");
-    }
     match State::read(groups) {
         Ok((_, state)) => state.problem(config, clock::unix_ms()),
         Err(error) => problem(format!("no backups are taken: {error}"), "check this node's disk"),

@@ -22,7 +22,7 @@ use protocol::{
 };
 use raft_store::Timers;
 use serde_json::Value;
-use whisp_cluster::upgrade::FinalizeError;
+use whisp_cluster::{membership::admission::ProfiledJoin, upgrade::FinalizeError};
 
 use crate::TestNode;
 
@@ -82,6 +82,11 @@ impl Cluster {
     /// Sends `call` from the first node to the second.
     fn call<C: PeerCall>(&self, call: &C) -> C::Answer {
         self.0[0].runtime.block_on(self.0[0].groups.peers().call(NodeId(2), call, TIMEOUT)).expect("an answer")
+    }
+
+    fn admit(&self, join: Join, highest: FeatureLevel) -> Admission {
+        let request = VersionedJoin { join, highest };
+        self.call(&ProfiledJoin { request, profile: Default::default(), node: None }).expect("no refusal")
     }
 
     fn isolate(&self, node: usize, cut: bool) {
@@ -169,7 +174,7 @@ fn a_node_that_is_admitted_during_finalize_is_checked_too() {
     let cluster = Cluster::start(3);
     let first = &cluster.0[0];
     let finalizing = cluster.finalize_until(|| cluster.data_versions().contains(&NEW));
-    let Admission::Admitted { joined, .. } = cluster.call(&VersionedJoin { join: join_request(), highest: NEW }) else {
+    let Admission::Admitted { joined, .. } = cluster.admit(join_request(), NEW) else {
         panic!("a current binary is admitted");
     };
     assert_not_ready(first.runtime.block_on(finalizing), "node late does not answer");
@@ -193,7 +198,7 @@ fn a_prepared_node_admits_no_older_binary() {
     assert_eq!(cluster.data_versions(), [OLD, NEW]);
 
     let join = join_request();
-    assert_eq!(cluster.call(&VersionedJoin { join: join.clone(), highest: OLD }), Admission::TooOld { required: NEW });
+    assert_eq!(cluster.admit(join.clone(), OLD), Admission::TooOld { required: NEW });
     assert_eq!(cluster.0[0].groups.node_table().expect("the registry").value.0.len(), 2);
-    assert!(matches!(cluster.call(&VersionedJoin { join, highest: NEW }), Admission::Admitted { level: NEW, .. }));
+    assert!(matches!(cluster.admit(join, NEW), Admission::Admitted { level: NEW, .. }));
 }

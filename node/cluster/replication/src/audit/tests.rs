@@ -14,13 +14,10 @@ impl Observer for NobodyListens {
     fn shard_applied(&self, _shard: ShardId, _changes: &[ShardChange]) {}
 }
 
-async fn start(dir: &std::path::Path, level: FeatureLevel) -> Groups {
+async fn start(dir: &std::path::Path) -> Groups {
     let store = Store::open(dir, Options::default()).unwrap();
     let timers = GroupTimers { meta: Timers::META, shards: Timers::SHARD };
-    let groups = Groups::alone(store, 1, timers, Arc::new(NobodyListens)).await.unwrap();
-    let before = groups.setting::<FeatureLevel>(FeatureLevel::SETTING).unwrap().map(|stored| stored.revision);
-    assert!(groups.change_setting(FeatureLevel::SETTING, before, &level).await.unwrap());
-    groups
+    Groups::alone(store, 1, timers, Arc::new(NobodyListens)).await.unwrap()
 }
 
 fn actor(namespace: &str) -> Actor {
@@ -40,7 +37,7 @@ fn keys(groups: &Groups, prefix: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_evicts_only_the_oldest_entries_of_its_own_author_and_trail() {
     let dir = tempfile::tempdir().unwrap();
-    let groups = start(dir.path(), FeatureLevel::NEWEST).await;
+    let groups = start(dir.path()).await;
     for namespace in ["", "ab"] {
         assert!(write(&groups, namespace, vec![]).await);
     }
@@ -74,24 +71,13 @@ async fn a_flood_evicts_only_the_oldest_entries_of_its_own_author_and_trail() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_committed_write_of_an_actor_has_an_entry() {
     let dir = tempfile::tempdir().unwrap();
-    let groups = start(dir.path(), FeatureLevel::NEWEST).await;
+    let groups = start(dir.path()).await;
     assert!(!write(&groups, "a", vec![Condition::Exists(MetaKey::Setting("absent".to_owned()))]).await);
     assert!(write(&groups, "a", vec![]).await && write(&groups, "", vec![]).await);
     let all = groups.audit_trail(Trails::All, None, MAX_AUDIT_PAGE).await.unwrap();
     assert_eq!(all.iter().map(|listed| listed.namespace.as_deref()).collect::<Vec<_>>(), [None, Some("a")]);
     assert_eq!(all[0].changes, ["set setting s"]);
     assert_eq!(all[0].request, "é".repeat(MAX_REQUEST / 2) + "…");
-    groups.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_recorded_before_the_upgrade_is_finalized() {
-    let dir = tempfile::tempdir().unwrap();
-    let groups = start(dir.path(), FeatureLevel::V2).await;
-    assert!(write(&groups, "a", vec![]).await);
-    assert!(keys(&groups, "").is_empty());
-    let error = groups.audit_trail(Trails::All, None, 1).await.unwrap_err();
-    assert!(error.to_string().contains("whisp cluster finalize"), "{error}");
     groups.shutdown().await;
 }
 

@@ -20,7 +20,7 @@ use std::{
 use super::{
     SharedBlobs,
     files::{BlobError, Blobs, Listed, NamedCode},
-    upload::{MAX_COPY_AGE, UPLOAD_TIMEOUT},
+    upload::MAX_COPY_AGE,
 };
 
 /// Allows for the longest proposal, twice over.
@@ -45,8 +45,6 @@ impl Expired {
 
 impl EarlyCollector {
     pub const GRACE: Duration = MAX_COPY_AGE.saturating_add(PROPOSAL_ALLOWANCE);
-    /// The grace period while members may run a release that does not renew its copies after a slow upload.
-    pub const MIXED_CLUSTER_GRACE: Duration = UPLOAD_TIMEOUT.saturating_add(PROPOSAL_ALLOWANCE);
 
     /// The files that have been unreferenced and unmodified for `grace`.
     pub fn expired(&self, grace: Duration) -> Expired {

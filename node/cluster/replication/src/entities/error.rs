@@ -2,12 +2,7 @@
 
 use std::io;
 
-use protocol::{
-    ErrorCode,
-    error::Malformed,
-    level::{LevelTooLow, NotFinalized},
-    messages,
-};
+use protocol::{ErrorCode, error::Malformed, level::LevelTooLow, messages};
 use raft_store::StoreError;
 
 use crate::{
@@ -109,12 +104,6 @@ impl From<Malformed> for EntityError {
 
 impl From<LevelTooLow> for EntityError {
     fn from(error: LevelTooLow) -> Self {
-        Self::bad_request(error.to_string())
-    }
-}
-
-impl From<NotFinalized> for EntityError {
-    fn from(error: NotFinalized) -> Self {
         Self::bad_request(error.to_string())
     }
 }

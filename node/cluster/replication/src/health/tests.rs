@@ -146,11 +146,9 @@ fn leadership_does_not_circle_among_slow_uplinks() {
 }
 
 #[test]
-fn a_node_is_cut_off_only_without_a_detour_that_both_ends_use() {
+fn a_node_is_cut_off_only_without_a_detour() {
     let mut health = ClusterHealth::with_links(&[(1, 2, LinkState::Broken)]);
     health.report_of(3);
-    assert!(health.is_cut_off(NodeId(2)));
-    health.replicates_on_detours = true;
     assert!(!health.is_cut_off(NodeId(2)));
     health.report_of(3).links.insert(NodeId(2), LinkState::Broken);
     assert!(health.is_cut_off(NodeId(2)));

@@ -23,7 +23,7 @@ use crate::{
 
 /// A join request with the caller's profile, which is stored in the same write. Binaries before level 5 do not serve it.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct ProfiledJoin {
+pub struct ProfiledJoin {
     pub request: VersionedJoin,
     pub profile: NodeProfile,
     /// The ID that the caller was given earlier. It has departed if the table lacks it.
@@ -37,40 +37,14 @@ impl PeerCall for ProfiledJoin {
     type Answer = Result<Admission, String>;
 }
 
-impl From<VersionedJoin> for ProfiledJoin {
-    fn from(request: VersionedJoin) -> Self {
-        Self { request, profile: NodeProfile::default(), node: None }
-    }
-}
-
 impl Groups {
     /// Starts serving join requests.
     pub fn let_in(&self, key: &DataKey) {
-        let admit = {
-            let (groups, key) = (self.clone(), key.clone());
-            move |request: ProfiledJoin| {
-                let (groups, key) = (groups.clone(), key.clone());
-                async move {
-                    groups.admit(&request, &key).await.unwrap_or_else(|error| Admission::Failed(error.to_string()))
-                }
-            }
-        };
-        let (profiled, groups) = (admit.clone(), self.clone());
+        let (groups, key) = (self.clone(), key.clone());
         self.peers().serve(&Handle::current(), move |_, request: ProfiledJoin| {
-            let allowed = profile::check_level(request.profile.labels.role, groups.feature_level());
-            let admission = allowed.map(|()| profiled(request));
-            async move { Ok(admission?.await) }
-        });
-        let versioned = admit.clone();
-        self.peers().serve(&Handle::current(), move |_, request: VersionedJoin| versioned(request.into()));
-        self.peers().serve(&Handle::current(), move |_, join: Join| {
-            let admission = admit(VersionedJoin { join, highest: FeatureLevel::V1 }.into());
+            let (groups, key) = (groups.clone(), key.clone());
             async move {
-                match admission.await {
-                    Admission::Admitted { joined, .. } => Ok(joined),
-                    Admission::TooOld { required } => Err(too_old(required, FeatureLevel::V1)),
-                    Admission::Failed(cause) => Err(cause),
-                }
+                Ok(groups.admit(&request, &key).await.unwrap_or_else(|error| Admission::Failed(error.to_string())))
             }
         });
     }
@@ -125,9 +99,7 @@ impl Groups {
         let Join { ticket, name, address } = join.clone();
         registry.table.0.push(NodeEntry { node, name, address, ticket, removed: false });
         registry.table.0.sort_by_key(|entry| entry.node);
-        if self.has_level(Roster::LEVEL) {
-            registry.roster.set_profile(node, profile.clone());
-        }
+        registry.roster.set_profile(node, profile.clone());
         Ok(Ok((node, level)))
     }
 }

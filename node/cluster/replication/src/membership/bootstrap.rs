@@ -32,7 +32,6 @@ use crate::{
     data_key::{DataKey, DataKeyError},
     older_release::OlderRelease,
     raft::{group, level::raise_data_version},
-    read_lease::timers::TimersError,
     roster::NodeProfile,
     timing::{Configured, startup},
 };
@@ -54,8 +53,6 @@ pub enum EnterError {
     Store(#[from] raft_store::StoreError),
     #[error(transparent)]
     DataKey(#[from] DataKeyError),
-    #[error(transparent)]
-    Timers(#[from] TimersError),
     /// Every other seed node refused this node, or its binary is too old for the cluster.
     #[error("{0}")]
     Refused(String),

@@ -54,9 +54,6 @@ impl Absences {
         progress: &Progress,
         voters: &BTreeSet<u64>,
     ) -> Result<bool, TableError> {
-        if !self.groups.has_level(Roster::LEVEL) {
-            return Ok(false);
-        }
         let sessions = self.groups.store().meta().sessions().map_err(unreadable)?;
         let has_session = |node: NodeId| sessions.iter().any(|newest| newest.open && newest.session.node == node);
         let mut overdue: Vec<NodeId> = registry.active_members().map(|entry| entry.node).collect();

@@ -11,7 +11,7 @@
 //! would cost one.
 //! `tokens` has the checks of the cluster token at start and admission.
 
-mod admission;
+pub mod admission;
 pub mod bootstrap;
 pub mod compute;
 mod displaced;

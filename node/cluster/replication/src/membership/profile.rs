@@ -1,13 +1,9 @@
 //! Stores this node's profile in the roster.
 
-use protocol::level::FeatureLevel;
 use whisp_base::task::boxed;
 
 use super::TableError;
-use crate::{
-    raft::Groups,
-    roster::{NodeProfile, NodeRole, Roster},
-};
+use crate::{raft::Groups, roster::NodeProfile};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProfileError {
@@ -18,14 +14,10 @@ pub enum ProfileError {
     Table(#[from] TableError),
 }
 
-/// Writes nothing if the roster has `profile` already, or cannot have it at the cluster's feature level.
+/// Writes nothing if the roster has `profile` already.
 #[boxed]
 pub async fn publish(groups: &Groups, profile: &NodeProfile) -> Result<(), ProfileError> {
     let (node, role) = (groups.node(), profile.labels.role);
-    check_level(role, groups.feature_level()).map_err(ProfileError::Refused)?;
-    if !groups.has_level(Roster::LEVEL) {
-        return Ok(());
-    }
     let published = groups.change_registry(|registry| {
         if !role.stores_data() && registry.storage_nodes().all(|other| other == node) {
             return Err(TableError::Last);
@@ -42,16 +34,4 @@ pub async fn publish(groups: &Groups, profile: &NodeProfile) -> Result<(), Profi
         ),
         error => error.into(),
     })
-}
-
-/// Older binaries would give a compute node shards, and a data node work.
-pub(super) fn check_level(role: NodeRole, level: FeatureLevel) -> Result<(), String> {
-    if role == NodeRole::All || level >= Roster::LEVEL {
-        return Ok(());
-    }
-    Err(format!(
-        "the role {} needs feature level {}; upgrade every node and run `whisp cluster finalize` first",
-        role.as_str(),
-        Roster::LEVEL
-    ))
 }

@@ -74,8 +74,8 @@ impl Groups {
     /// Stores `registry` unless its revision has been replaced. Returns whether it did.
     pub(super) async fn write_registry(&self, registry: &NodeRegistry) -> Result<bool, ProposeError> {
         let conditions = vec![Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), registry.revision)];
-        let mut ops = vec![put_setting(NodeTable::SETTING, &registry.table)];
-        ops.extend(self.has_level(Roster::LEVEL).then(|| put_setting(Roster::SETTING, &registry.roster)));
+        let mut ops =
+            vec![put_setting(NodeTable::SETTING, &registry.table), put_setting(Roster::SETTING, &registry.roster)];
         // Only this transaction changes the setting, so its condition covers the read.
         let stored_mb = self.largest_memory_mb().map_err(|error| ProposeError::Fatal(error.to_string()))?;
         let largest_mb = registry.roster.profiles.values().map(|profile| profile.memory_mb).max().unwrap_or(0);

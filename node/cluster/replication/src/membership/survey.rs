@@ -11,13 +11,12 @@ use futures_util::future::{join, join_all};
 use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall, level::GetCapabilities},
+    peer::{Lane, PeerCall},
 };
 use raft_store::{GroupId, Raft};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use whisp_base::task::boxed;
-use whisp_transport::peers::PeerError;
 
 use super::{
     TableError,
@@ -146,14 +145,10 @@ impl Groups {
         asked: &Reachable,
         within: Duration,
     ) -> Result<(Reachable, Vec<Voters>), TableError> {
-        let answers = join_all(self.peers_among(asked)?.into_iter().map(|node| async move {
-            let answer = match self.peers().call(node, &GetVoters, within).await {
-                // An older binary, or a process that has not started its groups.
-                Err(PeerError::Unserved(_)) => self.peers().call(node, &GetCapabilities, within).await.map(|_| vec![]),
-                answer => answer,
-            };
-            answer.map(|voters| (node, voters))
-        }));
+        let answers =
+            join_all(self.peers_among(asked)?.into_iter().map(|node| async move {
+                self.peers().call(node, &GetVoters, within).await.map(|voters| (node, voters))
+            }));
         let (mut live, mut known) = (BTreeSet::from([self.node()]), self.local_voters());
         for (node, voters) in answers.await.into_iter().flatten() {
             live.insert(node);

@@ -6,7 +6,7 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
-use whisp_transport::peers::{PeerError, Peers};
+use whisp_transport::peers::Peers;
 
 use super::CLOCK_TIMEOUT;
 
@@ -45,14 +45,7 @@ impl ClockReport {
     /// `None` also if this process stalled during the call, which would make the answer look late.
     pub async fn fetch(peers: &Peers, node: NodeId) -> Option<Self> {
         let sent = clock::boot_now();
-        let report = match peers.call(node, &GetClock, CLOCK_TIMEOUT).await {
-            // Release 0.5.0 tells only its system's clock.
-            Err(PeerError::Unserved(_)) => {
-                let system_ms = peers.call(node, &WallClock, CLOCK_TIMEOUT).await.ok()?.cast_signed();
-                Self { system_ms, own_ms: system_ms, stage: Stage::Compared }
-            }
-            answer => answer.ok()?,
-        };
+        let report = peers.call(node, &GetClock, CLOCK_TIMEOUT).await.ok()?;
         let received = clock::boot_now();
         (received - sent <= CLOCK_TIMEOUT).then(|| report.relative_to(received.as_millis() as i64))
     }

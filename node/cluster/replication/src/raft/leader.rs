@@ -311,11 +311,11 @@ impl LeaderCall for ProposeOps {
         Ok(replies)
     }
 
-    async fn lead(&self, groups: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
+    async fn lead(&self, _: &Groups, raft: Raft) -> Result<Vec<ShardReply>, NotDone> {
         if clock::awaits_comparison() {
             return Err(NotDone::NotLeader(None));
         }
-        match write_command(&raft, super::proposer::stamp::shard_command(groups, self.ops.clone())).await? {
+        match write_command(&raft, super::proposer::stamp::shard_command(self.ops.clone())).await? {
             (Reply::Shard(replies), _) if replies.len() == self.ops.len() => Ok(replies),
             (other, _) => {
                 Err(NotDone::Failed(format!("unexpected reply to a batch of {} ops: {other:?}", self.ops.len())))

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use protocol::level::{Feature, FeatureLevel, LevelTooLow, NotFinalized};
+use protocol::level::{FeatureLevel, LevelTooLow};
 use raft_store::{Store, StoreError};
 use whisp_base::task;
 
@@ -27,17 +27,6 @@ impl Groups {
                 known
             }
         }
-    }
-
-    /// Checks that the cluster's level allows `feature`.
-    ///
-    /// # Errors
-    /// [`NotFinalized`], whose text tells the user what to do.
-    pub fn require(&self, feature: Feature) -> Result<(), NotFinalized> {
-        if self.has_level(feature.required_level()) {
-            return Ok(());
-        }
-        Err(NotFinalized { feature, level: self.feature_level() })
     }
 
     /// Checks that the cluster has reached `required`. `what_needs` begins the refusal, as in "Apps need".

@@ -2,7 +2,6 @@
 
 use protocol::{
     ActivationId, EntityName, SessionId, ShardId,
-    level::FeatureLevel,
     map::{
         Map, MapUsage, SharedParameters,
         query::{MapAnswer, MapQuery, MapReport, OutcomePage, PageQuery, UnfinishedItem},
@@ -41,8 +40,7 @@ impl Groups {
         namespace: &EntityName,
         id: ActivationId,
     ) -> Result<Option<(MapReport, Vec<UnfinishedItem>)>, ProposeError> {
-        match self.query_maps(namespace, self.newest_of(MapQuery::One(id), MapQuery::Report(id))).await? {
-            MapAnswer::One(map) => Ok(map.map(|map| (MapReport { map: *map, run: None }, Vec::new()))),
+        match self.query_maps(namespace, MapQuery::Report(id)).await? {
             MapAnswer::Report(report) => Ok(report.map(|report| *report)),
             _ => Err(unexpected()),
         }
@@ -55,31 +53,25 @@ impl Groups {
         before: Option<ActivationId>,
         limit: u32,
     ) -> Result<Vec<MapReport>, ProposeError> {
-        let query = self.newest_of(MapQuery::List { before, limit }, MapQuery::Reports { before, limit });
+        let query = MapQuery::Reports { before, limit };
         match self.query_maps(namespace, query).await? {
-            MapAnswer::List(maps) => Ok(maps.into_iter().map(|map| MapReport { map, run: None }).collect()),
             MapAnswer::Reports(reports) => Ok(reports),
             _ => Err(unexpected()),
         }
     }
 
-    /// Its `indexes` need level 6.
     pub async fn map_page(
         &self,
         namespace: &EntityName,
         query: PageQuery,
     ) -> Result<Option<OutcomePage>, ProposeError> {
-        match self
-            .query_maps(namespace, self.newest_of(MapQuery::Results(query.results), MapQuery::Page(query)))
-            .await?
-        {
-            MapAnswer::Results(page) => Ok(page.map(|page| (*page).into())),
+        match self.query_maps(namespace, MapQuery::Page(query)).await? {
             MapAnswer::Page(page) => Ok(page.map(|page| *page)),
             _ => Err(unexpected()),
         }
     }
 
-    /// `None` if the map has none, or is in another run. It needs level 6.
+    /// `None` if the map has none, or is in another run.
     pub async fn map_parameters(
         &self,
         namespace: &EntityName,
@@ -92,22 +84,15 @@ impl Groups {
         }
     }
 
-    /// The uuid of the key that the map runs for. `None` if there is no such map, and below level 7.
+    /// The uuid of the key that the map runs for. `None` if there is no such map.
     pub async fn map_caller(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<String>, ProposeError> {
-        if !self.has_level(FeatureLevel::V7) {
-            return Ok(None);
-        }
         match self.query_maps(namespace, MapQuery::Caller(id)).await? {
             MapAnswer::Caller(uuid) => Ok(uuid),
             _ => Err(unexpected()),
         }
     }
 
-    /// None below level 6.
     pub async fn running_maps(&self, namespace: &EntityName) -> Result<Vec<ActivationId>, ProposeError> {
-        if !self.has_level(FeatureLevel::V6) {
-            return Ok(Vec::new());
-        }
         match self.query_maps(namespace, MapQuery::Running).await? {
             MapAnswer::Running(maps) => Ok(maps),
             _ => Err(unexpected()),
@@ -127,13 +112,8 @@ impl Groups {
         self.store().shard(shard).cached_assignment(&id)
     }
 
-    fn newest_of(&self, level_5: MapQuery, level_6: MapQuery) -> MapQuery {
-        if self.has_level(FeatureLevel::V6) { level_6 } else { level_5 }
-    }
-
     #[boxed]
     async fn query_maps(&self, namespace: &EntityName, query: MapQuery) -> Result<MapAnswer, ProposeError> {
-        self.check_level(FeatureLevel::V5)?;
         match self.query(self.shard_of(namespace), Query::Maps { namespace: namespace.clone(), query }).await? {
             Found::Maps(answer) => Ok(answer),
             _ => Err(unexpected()),

@@ -6,10 +6,7 @@ mod snapshots;
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -79,7 +76,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             hosted,
             appends: Mutex::default(),
             refused_part: 0,
-            is_old: AtomicBool::new(false),
         }
     }
 }
@@ -97,8 +93,6 @@ pub(crate) struct Link {
     appends: Mutex<Appends>,
     /// The highest number of a snapshot part that the member has refused.
     refused_part: u64,
-    /// The member runs a binary of level 1, which serves neither [`Timed`] calls nor heartbeat batches.
-    is_old: AtomicBool,
 }
 
 type Refused = RPCError<TypeConfig>;
@@ -131,33 +125,16 @@ impl Link {
         C: PeerCall<Answer = Result<T, String>>,
         Timed<C>: PeerCall<Answer = (MetaTimers, Result<T, String>)>,
     {
-        let call = Timed(call);
-        if !self.is_old.load(Ordering::Relaxed) || self.timers.may_differ() {
-            match self.deliver(&call, delivery).await {
-                Ok((timers, answer)) => {
-                    self.timers.acknowledged(self.group, timers.into());
-                    return Ok(answer);
-                }
-                Err(PeerError::Unserved(_)) if !self.timers.may_differ() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let answer = self.deliver(&call.0, delivery).await;
-        // After a failure, the member may be running a newer binary.
-        self.is_old.store(matches!(answer, Ok(Ok(_))), Ordering::Relaxed);
-        answer
+        let (timers, answer) = self.deliver(&Timed(call), delivery).await?;
+        self.timers.acknowledged(self.group, timers.into());
+        Ok(answer)
     }
 
     /// Like [`Self::call_follower`], for the heartbeat of a quiescent shard.
     async fn call_in_batch(&self, call: RaftCall, within: Duration) -> Result<RaftAnswer, PeerError> {
-        match self.quiescence.batches.send(self.to, call.clone(), within).await {
-            Ok((timers, answer)) => {
-                self.timers.acknowledged(self.group, timers.into());
-                Ok(answer)
-            }
-            Err(PeerError::Unserved(_)) => self.call_follower(call, Delivery::Call(within)).await,
-            Err(error) => Err(error),
-        }
+        let (timers, answer) = self.quiescence.batches.send(self.to, call, within).await?;
+        self.timers.acknowledged(self.group, timers.into());
+        Ok(answer)
     }
 
     async fn ask<Q: Wire, A: Wire>(&mut self, rpc: RaftRpc, question: &Q, within: Duration) -> Result<A, Refused> {

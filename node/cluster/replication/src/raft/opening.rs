@@ -154,7 +154,7 @@ impl Opening {
             roster: RwLock::default(),
             incarnation: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
-            feature_level: AtomicU32::new(FeatureLevel::V1.0),
+            feature_level: AtomicU32::new(FeatureLevel::FIRST.0),
             cut_off: AtomicU64::new(0),
             counts: Counts::default(),
             auditor,

@@ -231,7 +231,7 @@ async fn run(groups: Groups, shard: ShardId, queues: &mut ProposalQueues, urgent
             Leader::Here(raft) if !clock::awaits_comparison() => {
                 // Keep the ops for a retry after a leader change, unless there is no other member.
                 let kept = (!is_alone(&raft)).then(|| ops.clone());
-                let command = stamp::shard_command(&groups, ops);
+                let command = stamp::shard_command(ops);
                 let (progress, written) = ProgressResponder::complete_only();
                 match raft.client_write_ff(command, Some(progress)).await {
                     Ok(()) => Begun::Here { written, kept },

@@ -165,7 +165,7 @@ impl Groups {
         within: Duration,
     ) -> Result<ShardReply, ProposeError> {
         let (proposer, required) = (self.proposer(shard)?, op.required_level());
-        if required == FeatureLevel::V1 {
+        if required == FeatureLevel::FIRST {
             return proposer.propose_within(op, priority, within).await;
         }
         self.check_level(required)?;
@@ -323,9 +323,7 @@ impl Groups {
     /// short time, because a shard must not depend on a leader of `meta`.
     pub async fn learn_of_purges(&self) {
         const TIMEOUT: Duration = Duration::from_secs(2);
-        if self.has_level(protocol::level::FeatureLevel::V7) {
-            self.knows_all(TIMEOUT).await;
-        }
+        self.knows_all(TIMEOUT).await;
     }
 
     /// For how long this node has had no read lease. Unlike [`Self::fresh`], it causes no traffic.

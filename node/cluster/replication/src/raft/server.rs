@@ -78,21 +78,14 @@ pub(crate) fn serve(host: &Host, reads: &Arc<Reads>) {
         let this = Arc::clone(&this);
         async move { (this.promised(part.group), this.take(caller, part).await) }
     });
-    let this = Arc::clone(&server);
     peers.serve(on, move |_, call: RaftCall| {
-        let this = Arc::clone(&this);
-        async move {
-            if call.rpc == RaftRpc::Append {
-                this.check_untimed()?;
-            }
-            this.answer(call).await
-        }
-    });
-    peers.serve(on, move |caller, part: SnapshotPart| {
         let this = Arc::clone(&server);
         async move {
-            this.check_untimed()?;
-            this.take(caller, part).await
+            if call.rpc == RaftRpc::Append {
+                // Its leader would take this node's timers for its own.
+                return Err("call refused: it does not ask for the timers".to_owned());
+            }
+            this.answer(call).await
         }
     });
 }
@@ -151,11 +144,6 @@ impl Server {
     /// A vote needs an fsync, and the candidate waits for it only until `election_min`.
     fn would_vote_too_late(&self, group: GroupId) -> bool {
         self.store.fsync_latency() >= self.timers.groups().of(group).election_min
-    }
-
-    /// A leader that gets an acknowledgement without timers assumes its own, which is safe only at level 1.
-    fn check_untimed(&self) -> Result<(), String> {
-        if self.timers.may_differ() { Err("call refused: it does not ask for the timers".to_owned()) } else { Ok(()) }
     }
 
     async fn take(&self, caller: Caller, part: SnapshotPart) -> <SnapshotPart as PeerCall>::Answer {

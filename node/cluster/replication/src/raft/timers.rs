@@ -1,9 +1,6 @@
 //! The Raft timers that this process runs, and what its followers have promised.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::peer::timers::ClusterTimers;
@@ -60,18 +57,16 @@ pub struct NodeTimers {
     groups: GroupTimers,
     /// How long this process neither votes nor campaigns, to keep the promises of its predecessors.
     silence: Duration,
-    may_differ: AtomicBool,
     meta_promises: Mutex<Promises>,
     shard_promises: Mutex<Promises>,
     pub(crate) latency: Latency,
 }
 
 impl NodeTimers {
-    pub(crate) fn new(groups: GroupTimers, silence: Duration, may_differ: bool) -> Self {
+    pub(crate) fn new(groups: GroupTimers, silence: Duration) -> Self {
         Self {
             groups,
             silence,
-            may_differ: may_differ.into(),
             meta_promises: Mutex::new(Promises::new(groups.meta.election_max)),
             shard_promises: Mutex::new(Promises::new(groups.shards.election_max)),
             latency: Latency::default(),
@@ -80,7 +75,7 @@ impl NodeTimers {
 
     /// For a node whose timers never change.
     pub(crate) fn fixed(groups: GroupTimers) -> Self {
-        Self::new(groups, groups.longest_refusal(), false)
+        Self::new(groups, groups.longest_refusal())
     }
 
     pub fn groups(&self) -> GroupTimers {
@@ -89,17 +84,6 @@ impl NodeTimers {
 
     pub(crate) fn silence(&self) -> Duration {
         self.silence
-    }
-
-    /// Whether this process knows that the cluster's level allows different timers. It then accepts only those appends
-    /// and acknowledgements that state the follower's timers.
-    pub(crate) fn may_differ(&self) -> bool {
-        self.may_differ.load(Ordering::SeqCst)
-    }
-
-    /// Makes [`Self::may_differ`] true.
-    pub(crate) fn allow_differing(&self) {
-        self.may_differ.store(true, Ordering::SeqCst);
     }
 
     /// The timers that this node states in its acknowledgements to the leader of `group`.

@@ -54,9 +54,6 @@ pub async fn open(groups: &Groups, node_name: &str) -> Result<SessionId, Session
     let (node, name) = (groups.node(), || node_name.to_owned());
     let previous = newest(groups).map_or(SessionId { node, incarnation: 0 }, |newest| newest.session);
     let command = MetaCommand::ReopenSession { expired: previous, node_name: name() };
-    if !groups.has_level(command.required_level()) {
-        return open_with(groups, MetaCommand::OpenSession { node, node_name: name() }).await;
-    }
     if is_current {
         return open_with(groups, command).await;
     }
@@ -124,9 +121,9 @@ pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, Session
         return Ok(newest.session);
     }
     // The network that cost this node its session is likely to delay a request until after its retry has succeeded.
-    // `ReopenSession` makes such a duplicate harmless, so it is used whenever the feature level allows it.
+    // `ReopenSession` makes such a duplicate harmless.
     let reopen = mine.map(|expired| MetaCommand::ReopenSession { expired, node_name: node_name.to_owned() });
-    match reopen.filter(|reopen| reopen.required_level() <= groups.feature_level()) {
+    match reopen {
         Some(reopen) => open_with(groups, reopen).await,
         None => open(groups, node_name).await,
     }

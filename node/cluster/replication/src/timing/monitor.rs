@@ -13,11 +13,8 @@ use protocol::{
 use raft_store::{GroupId, StoreError};
 use whisp_base::task::boxed;
 
-use super::startup::{MIXED_TIMERS, confirmed, write_record};
-use crate::{
-    raft::{GroupTimers, Groups, leader::Leader},
-    read_lease::timers::{TimersError, agree},
-};
+use super::startup::{confirmed, write_record};
+use crate::raft::{GroupTimers, Groups, leader::Leader};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,31 +22,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WARN_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Groups {
-    /// Repeats the startup check that a cluster of level 1 has one set of timers. Call once the session is open: peers
-    /// may have been unreachable at startup, and now a majority is up.
-    ///
-    /// # Errors
-    /// [`TimersError`].
-    #[boxed]
-    pub async fn check_timers(&self) -> Result<(), TimersError> {
-        if self.timers_may_differ() {
-            return Ok(());
-        }
-        agree(self.peers(), self.store(), self.node(), &[], self.timers().groups().meta, true).await
-    }
-
     /// Measures latencies, logs warnings about them and confirms changed timers, until the groups stop.
     #[boxed]
     pub async fn monitor_timers(self) {
         let work = async { tokio::join!(self.release_earlier_promise(), self.probe_forever()) };
         self.stopped().run_until_cancelled(work).await;
-    }
-
-    pub(super) fn timers_may_differ(&self) -> bool {
-        if self.feature_level() >= MIXED_TIMERS {
-            self.timers().allow_differing();
-        }
-        self.timers().may_differ()
     }
 
     /// After the startup silence, the next process only has to keep the promises of this one.
@@ -70,7 +47,7 @@ impl Groups {
             notifications.mark_unchanged();
             let answers = self.probe().await;
             self.timers().latency.record(&answers, self.store().fsync_latency(), Instant::now());
-            let is_settled = !self.timers_may_differ() || self.confirm(&answers).await;
+            let is_settled = self.confirm(&answers).await;
             match self.persist_confirmed(persisted).await {
                 Ok(timers) => persisted = timers,
                 Err(error) => tracing::warn!(%error, "failed to persist the cluster's Raft timers"),

@@ -29,13 +29,7 @@ impl Groups {
         let usual_fsync = |node: NodeId, fsync: Duration| if has_failing_disk(node) { Duration::ZERO } else { fsync };
         let usual: Vec<Peer> =
             peers.iter().map(|peer| Peer { fsync: usual_fsync(peer.node, peer.fsync), ..*peer }).collect();
-        let view = View {
-            me: self.node(),
-            timers,
-            fsync: usual_fsync(self.node(), fsync),
-            peers: &usual,
-            may_differ: self.timers_may_differ(),
-        };
+        let view = View { me: self.node(), timers, fsync: usual_fsync(self.node(), fsync), peers: &usual };
         TimerReport {
             profile: profile(timers.into()).unwrap_or("custom").to_owned(),
             meta: timers.meta.into(),
@@ -86,7 +80,6 @@ struct View<'a> {
     timers: GroupTimers,
     fsync: Duration,
     peers: &'a [Peer],
-    may_differ: bool,
 }
 
 impl View<'_> {
@@ -96,11 +89,7 @@ impl View<'_> {
         let (fsync, slowest) = peers().map(|peer| (peer.fsync, peer.node)).chain([(self.fsync, self.me)]).max()?;
         let (to, on) = (format!(" to node {}", name(farthest.node)), format!(" on node {}", name(slowest)));
         let warning = self.timers.describe_excess((farthest.round_trip, &to), (fsync, &on))?;
-        let restart = match self.may_differ {
-            true => "restart them one at a time",
-            false => "restart them together, or one at a time after `whisp cluster finalize`",
-        };
-        Some(format!("{warning}, and {restart}"))
+        Some(format!("{warning}, and restart them one at a time"))
     }
 
     fn difference_warning(&self, name: &impl Fn(NodeId) -> String) -> Option<String> {
@@ -152,8 +141,8 @@ mod tests {
         Peer { node: NodeId(2), round_trip, is_settled: true, fsync, timers: timers.into() }
     }
 
-    fn warning(timers: GroupTimers, peer: Peer, may_differ: bool) -> Option<String> {
-        let view = View { me: NodeId(1), timers, fsync: Duration::from_millis(1), peers: &[peer], may_differ };
+    fn warning(timers: GroupTimers, peer: Peer) -> Option<String> {
+        let view = View { me: NodeId(1), timers, fsync: Duration::from_millis(1), peers: &[peer] };
         let name = |node: NodeId| format!("n{}", node.0);
         view.latency_warning(&name).or_else(|| view.difference_warning(&name))
     }
@@ -161,27 +150,26 @@ mod tests {
     #[test]
     fn latencies_within_the_limits_of_a_profile_cause_no_warning() {
         for (timers, round_trip, fsync) in [(GroupTimers::DEFAULT, 100, 200), (GroupTimers::FAST, 20, 25)] {
-            assert_eq!(warning(timers, peer(timers, round_trip, fsync), true), None);
+            assert_eq!(warning(timers, peer(timers, round_trip, fsync)), None);
         }
         let connecting = Peer { is_settled: false, ..peer(GroupTimers::DEFAULT, 300, 1) };
-        assert_eq!(warning(GroupTimers::DEFAULT, connecting, true), None);
+        assert_eq!(warning(GroupTimers::DEFAULT, connecting), None);
     }
 
     #[test]
     fn a_warning_names_the_node_the_limit_and_the_remedy() {
         let fast = GroupTimers::FAST;
         assert_eq!(
-            warning(fast, peer(fast, 35, 1), true).unwrap(),
+            warning(fast, peer(fast, 35, 1)).unwrap(),
             "the round trip to node n2 takes 35 ms, and the Raft timers tolerate 40 ms: replace the timers in `[raft]` \
              with `profile = \"default\"` on all nodes, and restart them one at a time"
         );
         assert_eq!(
-            warning(fast, peer(fast, 2, 120), false).unwrap(),
+            warning(fast, peer(fast, 2, 120)).unwrap(),
             "an fsync on node n2 takes 120 ms, and the Raft timers tolerate 49 ms: replace the timers in `[raft]` with \
-             `profile = \"default\"` on all nodes, and restart them together, or one at a time after \
-             `whisp cluster finalize`"
+             `profile = \"default\"` on all nodes, and restart them one at a time"
         );
-        let differing = warning(GroupTimers::DEFAULT, peer(fast, 1, 1), true).unwrap();
+        let differing = warning(GroupTimers::DEFAULT, peer(fast, 1, 1)).unwrap();
         assert!(differing.starts_with("node n2 runs other Raft timers (profile fast)"), "{differing}");
     }
 
@@ -191,10 +179,10 @@ mod tests {
         for (round_trip, fsync, advised) in
             [(160, 1, Timers::ms(400, 1600, 1800)), (1, 400, Timers::ms(200, 1700, 1800))]
         {
-            let warned = warning(default, peer(default, round_trip, fsync), true).unwrap();
+            let warned = warning(default, peer(default, round_trip, fsync)).unwrap();
             assert!(warned.contains(&format!("to `{advised}`")), "{warned}");
             let advised = GroupTimers { meta: advised, shards: advised };
-            assert_eq!(warning(advised, peer(advised, round_trip, fsync), true), None);
+            assert_eq!(warning(advised, peer(advised, round_trip, fsync)), None);
         }
     }
 }

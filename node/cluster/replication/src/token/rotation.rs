@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use protocol::{
     cluster::{NodeEntry, NodeTable},
     command::{Condition, MetaCommand, MetaKey, MetaOp, MetaReply, MetaTxn},
-    level::{FeatureLevel, LevelTooLow},
     peer::token::{Phase, Rotation, SyncToken},
 };
 use raft_store::{StoreError, Tokens};
@@ -42,8 +41,6 @@ pub enum RotateError {
     Retired,
     #[error("the nodes are already changing to another token; run the command without a new token first")]
     OtherRotation,
-    #[error(transparent)]
-    NotFinalized(#[from] LevelTooLow),
     /// One reason per node.
     #[error("rotating the token needs every member: {}", .0.join("; "))]
     NotReady(Vec<String>),
@@ -60,7 +57,7 @@ pub enum RotateError {
 impl RotateError {
     /// Whether the caller is at fault.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Invalid | Self::Retired | Self::OtherRotation | Self::NotFinalized(_))
+        matches!(self, Self::Invalid | Self::Retired | Self::OtherRotation)
     }
 }
 
@@ -70,7 +67,6 @@ impl Groups {
     #[boxed]
     pub async fn rotate_token(&self, wanted: Option<String>, force: bool) -> Result<RotationProgress, RotateError> {
         self.up_to_date(PROPOSE_TIMEOUT).await?;
-        self.require_level(FeatureLevel::V3, "rotating the token needs")?;
         let (registry, before, tokens) = (self.registry()?, self.token_rotation()?, self.store().tokens()?);
         let token = choose(wanted, &tokens, before.as_ref().map(|before| before.value))?;
         if before.is_none() && token == tokens.primary {

@@ -28,15 +28,11 @@ const TRANSFER_ALLOWANCE: Duration = Duration::from_secs(30);
 pub struct Detours {
     /// Maps each peer to the node through which it is called.
     pub via: HashMap<NodeId, NodeId>,
-    /// Whether control calls and transfers take them too.
-    pub carry_replication: bool,
 }
 
 impl Detours {
-    fn find<C: PeerCall>(&self, node: NodeId, mode: Mode<'_>) -> Option<NodeId> {
-        let is_replication = C::LANE == Lane::Control || matches!(mode, Mode::Transfer(_));
-        let is_carried = !C::IS_DIRECT && (self.carry_replication || !is_replication);
-        self.via.get(&node).copied().filter(|_| is_carried)
+    fn find<C: PeerCall>(&self, node: NodeId) -> Option<NodeId> {
+        self.via.get(&node).copied().filter(|_| !C::IS_DIRECT)
     }
 }
 
@@ -82,7 +78,7 @@ impl Peers {
         within: Duration,
         mode: Mode<'_>,
     ) -> Result<C::Answer, PeerError> {
-        let detour = self.0.detours.read().find::<C>(node, mode);
+        let detour = self.0.detours.read().find::<C>(node);
         let Some(via) = detour else {
             let route = self.0.directory.read().route(node)?;
             return self.ask(route, call, within, mode).await;

@@ -654,7 +654,7 @@ async fn a_detour_keeps_the_caller_and_says_whether_the_call_may_have_run() {
     const FAR: NodeId = NodeId(3);
     let (a, b) = pair().await;
     let (far, address) = start("t", introduction("c", FAR)).await;
-    a.set_detours(Detours { via: HashMap::from([(FAR, B)]), carry_replication: false });
+    a.set_detours(Detours { via: HashMap::from([(FAR, B)]) });
     assert!(matches!(echo(&a, FAR, b"early").await, Err(PeerError::Unreachable(_))));
 
     b.learn(FAR, &address);
@@ -665,8 +665,6 @@ async fn a_detour_keeps_the_caller_and_says_whether_the_call_may_have_run() {
     assert_eq!(a.call(FAR, &Act(A.0), LONG).await, Ok(()));
     assert!(matches!(a.call(FAR, &Act(B.0), LONG).await, Err(PeerError::Lost(_))));
 
-    assert!(a.transfer(FAR, &Act(A.0), Transfer::new(LONG)).await.is_err());
-    a.set_detours(Detours { via: HashMap::from([(FAR, B)]), carry_replication: true });
     assert!(a.call(FAR, &WhoAmI, LONG).await.is_ok());
     assert_eq!(a.transfer(FAR, &Act(A.0), Transfer::new(LONG)).await, Ok(()));
     let direct = a.call(FAR, &protocol::peer::timers::GetTiming, LONG).await;

@@ -236,7 +236,7 @@ fn any_has_one_stored_spelling_and_keeps_its_policy() {
         ] {
             let mut swagger = import::normalize(document).unwrap();
             let definition = import::prepare(&mut swagger, &EntityName::new("me").unwrap(), "").unwrap();
-            assert!(definition.needs_level_3 && definition.operations[0].policy.requires_credentials(), "{swagger}");
+            assert!(definition.operations[0].policy.requires_credentials(), "{swagger}");
             assert_eq!(summary(&swagger), ["ANY /{proxy+} me/app []"]);
             assert_eq!(swagger["paths"]["/{proxy+}"][ANY_KEY]["x-openwhisk"]["action"], "app");
 
@@ -257,11 +257,11 @@ fn documents_of_earlier_releases_keep_their_meaning() {
     let paths = json!({ "/a/{proxy+}": { "get": get, "x-amazon-apigateway-any-method": { "security": 1 } } });
     let mut swagger = json!({ "basePath": "/", "info": {}, "paths": paths });
     let definition = compile(&swagger).unwrap();
-    assert!(!definition.needs_level_3 && definition.router.find(&["a"]).is_none());
+    assert!(definition.router.find(&["a"]).is_none());
     assert_eq!(summary(&swagger), ["GET /a/{proxy+}"]);
 
     swagger["paths"]["/a/{proxy+}"]["get"]["parameters"][0]["name"] = json!("proxy");
-    assert!(compile(&swagger).unwrap().needs_level_3);
+    assert!(compile(&swagger).unwrap().router.find(&["a", "b", "c"]).is_some());
 }
 
 #[test]

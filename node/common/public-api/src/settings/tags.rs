@@ -2,12 +2,10 @@
 //!
 //! Source: apache/openwhisk `ContainerManager.scala`, `schedule`.
 
-use protocol::{RawJson, entity::Parameters, level::FeatureLevel};
+use protocol::{RawJson, entity::Parameters};
 
 use super::{Annotated, Flaw, NOT_A_BOOLEAN, STRICT_TAGS, Subject, TAGS};
 
-/// Releases before this level ignored the annotation, and stored any value.
-pub const LEVEL: FeatureLevel = FeatureLevel::V5;
 /// For one node or action.
 pub const MAX_TAGS: usize = 16;
 const MAX_LABEL: usize = 63;
@@ -20,7 +18,7 @@ pub fn is_label(text: &str) -> bool {
 
 /// The tags of an action, as they are stored.
 ///
-/// Tags that were stored below [`LEVEL`] must stay preferences, because their owner never saw them enforced. The stored
+/// Tags that were stored before release 0.5.0 must stay preferences, because their owner never saw them enforced. The stored
 /// action has no field for that difference, so the JSON text carries it: requests are stored without white space, and
 /// only a list that the node has checked begins with `[ `. Code that rewrites that text turns a requirement into a
 /// preference, so only this type reads or writes it.
@@ -64,7 +62,6 @@ fn parse(value: &RawJson) -> Option<Vec<String>> {
 
 pub(super) fn check(value: &RawJson, subject: &Subject<'_>) -> Result<(), Flaw> {
     let cause = match parse(value) {
-        _ if subject.level < LEVEL => return Ok(()),
         None => format!("must be an array such as [\"gpu\"], with at most {MAX_TAGS} tags of {LABEL_RULE}"),
         Some(tags) if !tags.is_empty() && subject.entity == Annotated::Sequence => {
             "does not apply to a sequence; set it on the components".to_owned()
@@ -79,7 +76,7 @@ pub(super) fn check_policy(value: &RawJson, subject: &Subject<'_>) -> Result<(),
     match value.read::<bool>() {
         Ok(_) if subject.is_complete && !has_tags => Err(Flaw::Surprising("has no effect without tags")),
         Ok(_) => Ok(()),
-        Err(_) if has_tags && subject.level >= LEVEL => {
+        Err(_) if has_tags => {
             Err(Flaw::Refused(format!("The annotation '{}' must be true or false.", STRICT_TAGS.name)))
         }
         Err(_) => Err(Flaw::Surprising(NOT_A_BOOLEAN)),

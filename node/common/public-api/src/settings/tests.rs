@@ -131,12 +131,3 @@ fn protection_that_whisp_does_not_give_is_refused() {
         assert!(!text.contains("hush"), "{text}");
     }
 }
-
-#[test]
-fn tags_are_checked_only_from_level_5() {
-    let mut annotations = Parameters::default();
-    annotations.set(TAGS.name, json!("gpu"));
-    let check_at = |level| check(&Subject { level, ..Subject::new(Function, &annotations) });
-    assert_eq!(check_at(FeatureLevel::V4), Ok(()));
-    assert!(check_at(FeatureLevel::V5).unwrap_err().contains("must be an array"));
-}

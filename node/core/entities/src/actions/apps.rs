@@ -7,7 +7,6 @@ use protocol::{
     },
     built::BuildRecord,
     entity::Action,
-    level::FeatureLevel,
     limits::{EffectiveLimits, LimitsBody},
     toolchain::Tool,
 };
@@ -41,23 +40,10 @@ impl Entities {
             }
             return Ok(());
         };
-        self.0.groups.require_level(FeatureLevel::V3, "Apps need")?;
-        if app.port.is_some_and(|port| port < 1024) {
-            self.0.groups.require_level(FeatureLevel::V4, "Ports below 1024 need")?;
-        }
-        if app.no_web {
-            self.0.groups.require_level(FeatureLevel::V4, "Apps without a web process need")?;
-        }
-        if sets_processes {
-            self.0
-                .groups
-                .require_level(FeatureLevel::V4, "Release commands, workers and other process settings need")?;
-        }
         check_app(&app, action).map_err(EntityError::bad_request)?;
         let processes = AppProcesses::of(action, &app).map_err(EntityError::bad_request)?;
         for (what, memory_mb) in [("tasks", processes.task_memory_mb), ("workers", processes.worker_memory_mb)] {
             let Some(memory_mb) = memory_mb.filter(|_| sets_processes) else { continue };
-            self.0.groups.require_level(FeatureLevel::V5, "Memory limits for tasks and workers need")?;
             let checked = limits.check_body(&LimitsBody { memory_mb: Some(memory_mb.into()), ..LimitsBody::default() });
             checked.map_err(|cause| {
                 EntityError::bad_request(format!("The limit of the app's {what} is not valid: {cause}"))

@@ -6,7 +6,6 @@ use protocol::{
     command::{Condition, MetaTxn},
     entity::{Action, CodeRef},
     large_file::LargeFile,
-    level::FeatureLevel,
     toolchain::PinnedToolchain,
 };
 use whisp_cluster::entities::references::layer_blob;
@@ -48,10 +47,6 @@ impl Entities {
         let Some(record) = BuildRecord::of(action) else { return Ok(new) };
         let downloaded = record.toolchains.iter().filter(|pin| !pin.packages.is_empty());
         new.toolchains = downloaded.filter(|pin| !replaced.toolchains.contains(pin)).cloned().collect();
-        if record.layer.is_some() || !new.toolchains.is_empty() {
-            // An earlier release would collect these blobs.
-            self.0.groups.require_level(FeatureLevel::V4, "Dependency layers and downloaded toolchains need")?;
-        }
         let Some(layer) = &record.layer else { return Ok(new) };
         if let Some(file) = layer.chunked() {
             new.large_layer = new_layer.map(|zip| (file, zip));

@@ -46,7 +46,7 @@ impl Candidate {
         parts: BuildParts,
     ) -> Result<ResolvedAction, EntityError> {
         let limits = entities.limits(&self.name.path.namespace).await?;
-        put::check_content(&put, &limits, &entities.0.limits, entities.0.groups.feature_level())?;
+        put::check_content(&put, &limits, &entities.0.limits)?;
         let replaced = entities.replaced(&self.name).await?;
         let resolve = move |entities: &Entities| {
             let inherited = self.inherited(entities)?;

@@ -15,13 +15,12 @@ use protocol::{
         exec::CodeBody,
     },
     large_file,
-    level::FeatureLevel,
     limits::{EffectiveLimits, SystemLimits, check_instances},
     messages,
 };
 use whisp_base::clock;
 use whisp_cluster::{audit::Actor, blobs::files};
-use whisp_public_api::settings::{self, Annotated, Subject, min_warm, tags};
+use whisp_public_api::settings::{self, Annotated, Subject, min_warm};
 
 use super::published;
 use crate::{
@@ -62,7 +61,6 @@ impl Planned {
 pub(super) struct Replaced {
     pub known: Option<(Revision, Action)>,
     pub inline_code: Option<Bytes>,
-    /// `None` below the feature level of versions.
     pub history: Option<HistoryEdit>,
 }
 
@@ -199,9 +197,7 @@ impl Entities {
         if !matches!(action.exec, Exec::Sequence { .. }) {
             action.parameters = self.0.keyring.try_lock(action.parameters)?;
         }
-        if self.0.groups.has_level(tags::LEVEL) {
-            requirements::activate_tags(&mut action).map_err(EntityError::bad_request)?;
-        }
+        requirements::activate_tags(&mut action).map_err(EntityError::bad_request)?;
         check_instances(&action.limits, limits).map_err(EntityError::bad_request)?;
         min_warm::of(&action).map_err(|error| EntityError::bad_request(error.to_string()))?;
 
@@ -209,7 +205,6 @@ impl Entities {
             Some((_, code)) => code,
             None => inline_code,
         };
-        self.check_level(&Entity::Action(action.clone()))?;
         let mut planned = plan_write(action, code, known.as_ref().map(|(revision, _)| *revision))?;
         let action = &planned.action;
         let mut edit = match history {
@@ -230,7 +225,7 @@ impl Entities {
         };
         planned.prepend(history_txn);
         self.plan_ingress(&planned.action, stored, restriction, &mut planned.txn)?;
-        planned.txn.ops.extend(crate::incarnation::begin(&self.0.groups, &planned.action, stored));
+        planned.txn.ops.extend(crate::incarnation::begin(&planned.action, stored));
         Ok(planned)
     }
 }
@@ -302,7 +297,6 @@ pub(super) fn check_content(
     put: &PutAction,
     limits: &EffectiveLimits,
     system: &SystemLimits,
-    level: FeatureLevel,
 ) -> Result<(), EntityError> {
     if let Some(body) = &put.settings.limits {
         limits.check_body(body).map_err(|text| EntityError::bad_request(format!("requirement failed: {text}")))?;
@@ -312,7 +306,7 @@ pub(super) fn check_content(
     }
     if let Some(annotations) = &put.content.annotations {
         // `plan_put` applies the rules that depend on the kind of action, which an update need not name.
-        let subject = Subject { level, ..Subject::new(Annotated::Function, annotations) };
+        let subject = Subject::new(Annotated::Function, annotations);
         settings::check(&subject).map_err(EntityError::bad_request)?;
     }
     Ok(())

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::{
-    document::{Document, Table},
-    level::{Feature, NotFinalized},
-};
+use protocol::document::{Document, Table};
 use raft_store::StoreError;
 use rand::{Rng, distr::Alphanumeric};
 use serde::{Deserialize, Serialize};
@@ -56,8 +53,6 @@ pub enum AdminTokenError {
     #[error("the cluster has {MAX_TOKENS} admin tokens; revoke one first")]
     TooMany,
     #[error(transparent)]
-    NotFinalized(#[from] NotFinalized),
-    #[error(transparent)]
     Propose(#[from] ProposeError),
     #[error(transparent)]
     Read(#[from] DocumentError),
@@ -85,7 +80,6 @@ impl AdminTokens {
         if self.list().await?.len() >= MAX_TOKENS {
             return Err(AdminTokenError::TooMany);
         }
-        self.groups.require(Feature::AdminTokens)?;
         let secret: String = rand::rng().sample_iter(Alphanumeric).take(SECRET_LENGTH).map(char::from).collect();
         let token = format!("{ADMIN_TOKEN_PREFIX}{name}.{secret}");
         let (created_ms, spread_ms) = clock::unix_ms_with_spread();

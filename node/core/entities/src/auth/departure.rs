@@ -1,6 +1,6 @@
 //! What ends when a user is blocked or loses a namespace, and the warnings that tell the operator.
 
-use protocol::{EntityName, command::MetaTxn, document::Document, identity::UserDeletion, level::FeatureLevel};
+use protocol::{EntityName, command::MetaTxn, document::Document, identity::UserDeletion};
 use whisp_base::{clock, task::boxed};
 use whisp_feeds::{Departure, StoppedFeeds};
 
@@ -24,12 +24,9 @@ impl Users {
         if is_last {
             self.release_namespace(namespace, txn).await?;
         }
-        let keeps_sign_ins = self.groups.has_level(FeatureLevel::V4);
-        let is_own = |key: &RoleKey| key.subject == subject && (key.person.is_none() || !keeps_sign_ins);
+        let is_own = |key: &RoleKey| key.subject == subject && key.person.is_none();
         self.revoke_named_keys(namespace, |key| is_last || is_own(key), txn).await?;
-        if self.groups.has_level(FeatureLevel::V3) {
-            txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::key(namespace, subject)));
-        }
+        txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::key(namespace, subject)));
         Ok(())
     }
 
@@ -75,15 +72,9 @@ impl Users {
         let keys = self.named_keys(namespace).await?.all.into_iter();
         let keys = keys.filter(|(.., key)| key.subject == subject && key.person.is_none()).map(|(path, ..)| path);
 
-        let (why_deleted, why_suspended) = if self.groups.has_level(FeatureLevel::V4) {
-            ("their namespace has no user left", "their namespace has no unblocked user")
-        } else {
-            let why = "a feed belongs to the user who created it until the cluster is at feature level 4";
-            (why, why)
-        };
         let warnings = [
-            warning(&format!("these feeds are deleted, because {why_deleted}"), deleted),
-            warning(&format!("these feeds are suspended, because {why_suspended}"), suspended),
+            warning("these feeds are deleted, because their namespace has no user left", deleted),
+            warning("these feeds are suspended, because their namespace has no unblocked user", suspended),
             warning(&format!("these keys stop working, because they belong to {subject}"), keys.collect()),
         ];
         Ok(warnings.into_iter().flatten().collect())

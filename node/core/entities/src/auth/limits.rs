@@ -5,7 +5,6 @@
 use protocol::{
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     identity::NamespaceLimits,
-    level::Feature,
     size::SizeText,
     throttle::{self, EnforcedRates},
 };
@@ -42,7 +41,7 @@ impl Users {
             let limits = update.over(old);
             check(&limits.clone().into())?;
             let mut ops = vec![put(key.clone(), &limits)];
-            if update.names_a_rate() && self.groups.require(Feature::Throttling).is_ok() {
+            if update.names_a_rate() {
                 // The marker changes only together with the limits, so their condition covers this read.
                 let marked: EnforcedRates = match self.stored(&marker).await? {
                     Some(stored) => read("enforced rates", &stored.value)?,
@@ -86,7 +85,6 @@ impl Users {
         self.change(async || {
             // This node may not have applied the finalization yet.
             Box::pin(self.groups.up_to_date(PROPOSE_TIMEOUT)).await?;
-            self.groups.require(Feature::Throttling).map_err(|error| UserError::BadLimits(error.to_string()))?;
             let ops = vec![put(MetaKey::Setting(throttle::SETTING.to_owned()), &on)];
             Ok((MetaTxn { conditions: Vec::new(), ops }, ()))
         })

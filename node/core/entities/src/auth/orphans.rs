@@ -8,7 +8,6 @@ use protocol::{
     document::Document,
     identity::{Subject, UserDeletion},
     large_file::UnusedUploads,
-    level::FeatureLevel,
 };
 use raft_store::StoreError;
 use whisp_base::clock;
@@ -39,12 +38,8 @@ impl Users {
     /// Extends `txn`, which deletes the last user of `namespace`. Its APIs and domains are deleted and its labels
     /// retired: they would go public again as soon as anyone got the name. Its feeds and their work end likewise.
     pub(super) async fn release_namespace(&self, namespace: &EntityName, txn: &mut MetaTxn) -> Result<(), UserError> {
-        if self.groups.has_level(FeatureLevel::V4) {
-            txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::last_user_key(namespace)));
-        }
-        if self.groups.has_level(crate::uploads::LEVEL) {
-            txn.ops.push(UnusedUploads::delete(&UnusedUploads::key(namespace)));
-        }
+        txn.ops.push(UserDeletion { deleted_ms: clock::unix_ms() }.put(&UserDeletion::last_user_key(namespace)));
+        txn.ops.push(UnusedUploads::delete(&UnusedUploads::key(namespace)));
         let release = whisp_gateway::release_namespace(&self.groups, namespace).await.map_err(|error| match error {
             GatewayError::Propose(error) => UserError::Propose(error),
             GatewayError::Contended => UserError::Contended,

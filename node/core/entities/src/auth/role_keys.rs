@@ -15,7 +15,6 @@ use protocol::{
     command::{Condition, MetaKey, MetaTxn},
     document::Document,
     identity::Identity,
-    level::{FeatureLevel, LevelTooLow},
 };
 use whisp_base::clock;
 use whisp_cluster::raft::Groups;
@@ -70,8 +69,6 @@ pub enum KeyError {
     #[error("This key is not from a sign-in, so it stays valid.")]
     NotSignedIn,
     #[error(transparent)]
-    NotFinalized(#[from] LevelTooLow),
-    #[error(transparent)]
     Failed(#[from] UserError),
 }
 
@@ -99,7 +96,7 @@ impl RoleKeys {
         };
         let (at, owner_key) = (path(&owner.namespace, &new.name), MetaKey::AuthKey(owner.uuid.clone()));
         for _ in 0..ATTEMPTS {
-            let keys = self.writable_keys(&owner.namespace).await?;
+            let keys = self.users.named_keys(&owner.namespace).await?;
             if keys.all.iter().any(|(other, ..)| *other == at) {
                 return Err(KeyError::Exists(new.name.clone()));
             } else if keys.all.iter().filter(|(.., key)| key.person.is_none()).count() >= MAX_KEYS {
@@ -116,14 +113,6 @@ impl RoleKeys {
             }
         }
         Err(UserError::Contended.into())
-    }
-
-    /// The keys of `namespace`, if the feature level allows adding one.
-    async fn writable_keys(&self, namespace: &EntityName) -> Result<Keys, KeyError> {
-        // Reading catches up with the leader, so the level is current too.
-        let (keys, groups) = (self.users.named_keys(namespace).await?, &self.users.groups);
-        groups.require_level(FeatureLevel::V3, "Keys with roles need")?;
-        Ok(keys)
     }
 
     /// By name, without expired sign-ins.
@@ -176,11 +165,9 @@ impl Users {
         txn: &mut MetaTxn,
     ) -> Result<(), UserError> {
         let keys = self.named_keys(namespace).await?;
-        if self.groups.has_level(FeatureLevel::V3) {
-            txn.conditions.push(keys.none_added);
-            let revoked = keys.all.iter().filter(|(.., key)| is_revoked(key));
-            txn.ops.extend(revoked.flat_map(|(at, _, key)| key.removal(at)));
-        }
+        txn.conditions.push(keys.none_added);
+        let revoked = keys.all.iter().filter(|(.., key)| is_revoked(key));
+        txn.ops.extend(revoked.flat_map(|(at, _, key)| key.removal(at)));
         Ok(())
     }
 

@@ -6,7 +6,6 @@ use protocol::{
     EntityName, RawJson,
     entity::{Collection, Entity, Parameters},
     json::{Members, ObjectWriter},
-    level::FeatureLevel,
 };
 
 use super::{ConnectionParameters, connection::argument, named_secret};
@@ -77,7 +76,6 @@ impl Entities {
 
     /// The value of the secret `name` in the namespace of the binding through which `action` is invoked.
     async fn bound_secret(&self, action: &ResolvedAction, name: &str) -> Result<RawJson, EntityError> {
-        self.0.groups.require_level(FeatureLevel::V4, "Secrets for built-in actions need")?;
         let binding = action.binding.as_ref().ok_or_else(|| refusal("Only a binding or a feed can name a secret."))?;
         let namespace = binding.path.namespace.clone();
         let secret = SecretName::new(name).map_err(refusal)?;

@@ -13,7 +13,6 @@ use protocol::{
     EntityName, ErrorCode, FullyQualifiedName,
     command::{MetaKey, MetaOp, MetaTxn},
     document::Table,
-    level::FeatureLevel,
     messages,
 };
 use tokio::sync::OwnedMutexGuard;
@@ -66,7 +65,7 @@ impl Entities {
     /// The namespace that `txn` adds to, if it has a quota.
     async fn limited_namespace(&self, txn: &MetaTxn) -> Result<Option<EntityName>, EntityError> {
         let written = written_entity(txn).map(|name| name.path.namespace).or_else(|| uploader(txn));
-        let Some(namespace) = written.filter(|_| self.0.groups.has_level(FeatureLevel::V3)) else {
+        let Some(namespace) = written else {
             return Ok(None);
         };
         let is_limited = match has_quota(&CachedSource(&self.0.meta), &namespace) {

@@ -39,7 +39,6 @@ impl Entities {
     /// # Errors
     /// 409 if the app has no unfinished rollout.
     pub async fn cancel_rollout(&self, name: FullyQualifiedName) -> Result<Rollout, EntityError> {
-        self.check_rollouts_level()?;
         let rollout = self.apply_event(name, None, Event::Cancelled(super::CANCELLED.to_owned())).await?;
         rollout.ok_or_else(|| EntityError::conflict("The app has no rollout in progress."))
     }

@@ -85,7 +85,6 @@ impl Entities {
     ) -> Result<Option<Rollout>, EntityError> {
         let (request, state) = match delivery {
             Delivery::Rollout(request) => {
-                self.check_rollouts_level()?;
                 if !is_app(new) || !current.is_none_or(is_app) {
                     return Err(EntityError::bad_request("Both versions of a rollout must be apps."));
                 }

@@ -34,7 +34,6 @@ impl Entities {
         change: AppChange,
         id: Option<String>,
     ) -> Result<Rollout, EntityError> {
-        self.check_rollouts_level()?;
         let actor = current_actor();
         let delivery = Delivery::Rollout(RolloutRequest { id, ..RolloutRequest::default() });
         self.write_versions(name.clone(), DiskUse::Grows, move |entities, mut versions| {

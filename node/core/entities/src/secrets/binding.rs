@@ -124,7 +124,6 @@ impl Entities {
         if named_by(action).map_err(EntityError::bad_request)?.is_empty() {
             return Ok(());
         }
-        self.check_secrets_level()?;
         let is_static = App::of(action).ok().flatten().is_some_and(|app| app.form == Form::Static);
         if is_static || matches!(action.exec, Exec::Sequence { .. }) {
             return Err(EntityError::bad_request(secrets::NO_CONTAINER));

@@ -4,14 +4,7 @@ use protocol::large_file::CodeFiles;
 pub use whisp_plan::uploaded_image::{FILE_PREFIX, is_uploaded};
 use whisp_plan::uploaded_image::{UploadedImage, oci_architecture};
 
-use super::LEVEL;
 use crate::{Entities, EntityError};
-
-/// # Errors
-/// If a node might not know uploaded images.
-pub fn check_level(entities: &Entities) -> Result<(), EntityError> {
-    Ok(entities.0.groups.require_level(LEVEL, "Uploaded images need")?)
-}
 
 /// OCI's names for the architectures of the nodes that run code, the most common first.
 pub fn architectures(entities: &Entities) -> Vec<String> {
@@ -29,7 +22,6 @@ pub fn architectures(entities: &Entities) -> Vec<String> {
 
 /// Checks that `files` are the image `name`, and that a node can run it.
 pub(super) fn check(entities: &Entities, name: &str, files: Option<&CodeFiles>) -> Result<(), EntityError> {
-    check_level(entities)?;
     let Some(files) = files else {
         return Err(EntityError::bad_request(
             "An uploaded image cannot be used by its name. Deploy it with --dockerfile or --image-archive.",

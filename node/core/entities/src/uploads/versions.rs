@@ -11,7 +11,7 @@ use protocol::{
 use whisp_base::{background, task::boxed};
 use whisp_plan::uploaded_image;
 
-use super::{Edit, LEVEL, Uploads, images};
+use super::{Edit, Uploads, images};
 use crate::{DiskUse, Entities, EntityError, rollouts::Delivery};
 
 /// A larger dependency layer is stored as chunks.
@@ -55,7 +55,6 @@ fn parse(annotation: &RawJson) -> Result<CodeFiles, EntityError> {
 /// Builds and checks read the files of a version that is only planned, so the commit's own check would be too late.
 fn check_new(entities: &Entities, action: &Action, files: &CodeFiles) -> Result<(), EntityError> {
     let uploads = Uploads::new(entities, &action.path.namespace);
-    uploads.check_level()?;
     if uploaded_image::name_in(&action.exec).is_none() && !action.exec.code().is_some_and(|code| code.binary) {
         return Err(invalid("the code must be an archive"));
     }
@@ -78,8 +77,8 @@ fn invalid(cause: impl std::fmt::Display) -> EntityError {
 }
 
 /// Lists the chunks of a new layer's `zip` in the build record among `annotations`, if the zip is large.
-pub(crate) async fn split_layer(entities: &Entities, annotations: &mut Parameters, zip: Bytes) {
-    if zip.len() <= MAX_WHOLE_LAYER || !entities.0.groups.has_level(LEVEL) {
+pub(crate) async fn split_layer(annotations: &mut Parameters, zip: Bytes) {
+    if zip.len() <= MAX_WHOLE_LAYER {
         return;
     }
     let chunks = background::blocking(move || Vec::from_iter(zip.chunks(CHUNK_SIZE).map(ChunkHash::of))).await;

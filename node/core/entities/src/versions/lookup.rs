@@ -16,7 +16,6 @@ use protocol::{
     command::{AcceptedWork, MetaKey},
     entity::{Parameter, history::VersionId},
     envelope::UNRESOLVED,
-    level::Feature,
 };
 use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
@@ -226,7 +225,6 @@ impl Entities {
         if name.path.namespace != *caller {
             return Err(EntityError::forbidden(name));
         }
-        self.0.groups.require(Feature::Versions)?;
         let (caller, key) = (caller.clone(), (name.clone(), Some(selector)));
         if let Some(action) = self.0.caches.pinned.0.get(&key) {
             return Ok(action);

@@ -9,7 +9,6 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use protocol::{
     ActivationId, EntityName,
     command::{ShardOp, ShardReply},
-    level::Feature,
     peer::leader::{Found, Query},
     retry::{
         DeadLetter, DeadLetterPage, DeadLetterQuery, DeadLetterSize, PageStart, RetryOp, RetryReply, StoredPayload,
@@ -51,10 +50,6 @@ impl DeadLetters {
     /// # Errors
     /// [`ProposeError`] if no leader answers in time; so for all methods here.
     pub async fn page(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, ProposeError> {
-        // There are none below this level, and the leader may not know the query.
-        if self.groups.require(Feature::Retries).is_err() {
-            return Ok(DeadLetterPage { letters: Vec::new(), size: DeadLetterSize::default() });
-        }
         match self.groups.query(self.groups.shard_of(&query.namespace), Query::DeadLetters(query)).await? {
             Found::DeadLetters(page) => Ok(page),
             _ => Err(ProposeError::Fatal("unexpected reply to a query of dead letters".to_owned())),

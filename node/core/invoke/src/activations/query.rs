@@ -6,7 +6,6 @@ use protocol::{
     Activation, ActivationId, EntityName,
     cancel::{Active, ActiveQuery, ActiveState},
     idempotency::{Binding, KeyDigest, Outcome},
-    level::FeatureLevel,
     ordering::status::{KeyPage, KeyQuery, Predecessor},
     peer::leader::{Found, Query, Which},
 };
@@ -106,9 +105,6 @@ impl Activations {
 
     /// The number of the unfinished attempt `id`, if it has a retry policy. A cluster below feature level 7 cannot tell.
     pub async fn attempt_number(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<u32>, ProposeError> {
-        if !self.0.has_level(FeatureLevel::V7) {
-            return Ok(None);
-        }
         match self.ask(namespace, Query::Attempt { id }).await? {
             Found::Count(number) => Ok(u32::try_from(number).ok().filter(|number| *number > 0)),
             other => Err(unexpected(&other)),
@@ -128,10 +124,6 @@ impl Activations {
 
     /// The busy ordering keys that `query` selects.
     pub async fn ordering_keys(&self, query: KeyQuery) -> Result<KeyPage, ProposeError> {
-        // There are none below this level, and the leader may not know the query.
-        if !self.0.has_level(FeatureLevel::V4) {
-            return Ok(KeyPage::default());
-        }
         match self.ask(&query.namespace.clone(), Query::OrderingKeys(query)).await? {
             Found::OrderingKeys(page) => Ok(page),
             other => Err(unexpected(&other)),
@@ -144,7 +136,7 @@ impl Activations {
         namespace: &EntityName,
         ids: Vec<ActivationId>,
     ) -> Result<Vec<Option<Predecessor>>, ProposeError> {
-        if ids.is_empty() || !self.0.has_level(FeatureLevel::V4) {
+        if ids.is_empty() {
             return Ok(vec![None; ids.len()]);
         }
         match self.ask(namespace, Query::Predecessors { namespace: namespace.clone(), ids }).await? {

@@ -28,7 +28,6 @@ use protocol::{
     NodeId,
     app::Form,
     command::AcceptedWork,
-    level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -38,7 +37,7 @@ use whisp_containers::app::AppServer;
 use whisp_transport::peers::Peers;
 
 use self::{
-    link::{Block, Link, Mode, Segment},
+    link::{Block, Link, Segment},
     outbox::Outbox,
     window::Budget,
 };
@@ -217,12 +216,7 @@ impl Apps {
     }
 
     fn new_link(&self, id: u64, node: NodeId) -> Arc<Link> {
-        let groups = &self.0.context.groups;
-        let mode = match groups.has_level(FeatureLevel::V4) {
-            true => Mode::Pipelined(self.0.tunnels.budget.clone()),
-            false => Mode::StopAndWait,
-        };
-        Link::new(id, node, groups.peers().clone(), mode)
+        Link::new(id, node, self.0.context.groups.peers().clone(), self.0.tunnels.budget.clone())
     }
 
     pub(super) fn serve_tunnels(&self) {

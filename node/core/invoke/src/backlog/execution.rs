@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, ActivationStatus, level::FeatureLevel, task};
+use protocol::{Activation, ActivationStatus, task};
 use whisp_containers::{Lease, PoolId};
 use whisp_entities::resolved::ResolvedAction;
 
@@ -68,7 +68,7 @@ impl Backlog {
             if used.has_failed_to_start() {
                 items::mark_failed_start(self, &job, Some(&action), &mut record);
             }
-            if items::is_item_or_step(&job) && self.context.groups.has_level(FeatureLevel::V7) {
+            if items::is_item_or_step(&job) {
                 used.note_item(&job.work);
             }
             let ended = Ended { record, visibility: Visibility::Normal, used };

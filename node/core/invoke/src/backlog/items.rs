@@ -12,7 +12,6 @@ use protocol::{
     error_cause,
     flow::{Awaiting, Flow, Progress},
     incident::{error_text, shorten},
-    level::FeatureLevel,
     map::{ENDS_MAP, FAILED_TO_START, RETURNED, is_map, share::ItemRates},
     messages,
 };
@@ -135,7 +134,7 @@ pub(super) fn mark_failed_start(
 ) {
     let context = &backlog.context;
     let depends_on_input = !job.work.init_env.is_empty() || job.flow.as_deref().is_some_and(is_conducted);
-    let Some(map) = map_of(job).filter(|_| !depends_on_input && context.groups.has_level(FeatureLevel::V6)) else {
+    let Some(map) = map_of(job).filter(|_| !depends_on_input) else {
         return;
     };
     let live = context.members.live();

@@ -14,7 +14,6 @@ use protocol::{
     command::AcceptedWork,
     envelope::{Envelope, Guarded, Input, Work},
     flow::Flow,
-    level::{Feature, FeatureLevel},
     map::{ItemTerms, SharedParameters},
     messages,
     retry::{RetryPolicy, RetryTerms, WhenFull},
@@ -63,10 +62,7 @@ impl Backlog {
     ) -> Option<RetryTerms> {
         let own = action.and_then(|action| retry_policy::of(&action.action.annotations));
         let policy = own.or_else(|| flow::retries::policy(flow?));
-        if policy.is_none() && !may_retry_later
-            || flow.is_some_and(flow::retries::is_unretried)
-            || self.context.groups.require(Feature::Retries).is_err()
-        {
+        if policy.is_none() && !may_retry_later || flow.is_some_and(flow::retries::is_unretried) {
             return None;
         }
         // Otherwise blocking calls, which a full list cannot stop, could grow it without bound.
@@ -135,18 +131,17 @@ impl Backlog {
         arguments: &str,
         is_of_flow: bool,
     ) -> (Guarded<String>, Guarded<Vec<(String, String)>>) {
-        let groups = &self.context.groups;
         let is_feed_or_builtin = |action: &ResolvedAction| {
             action.action.exec.kind() == BUILTIN || action.action.annotations.get(annotations::FEED).is_some()
         };
         let has_secrets =
             is_of_flow || action.is_some_and(is_feed_or_builtin) || members_with_headers(arguments).is_some();
-        let arguments = if has_secrets && groups.require(Feature::Feeds).is_ok() {
+        let arguments = if has_secrets {
             Guarded::Sealed(self.seal(work.activation_id, arguments))
         } else {
             Guarded::Plain(arguments.to_owned())
         };
-        let init_env = if !work.init_env.is_empty() && groups.has_level(FeatureLevel::V3) {
+        let init_env = if !work.init_env.is_empty() {
             let pairs = serde_json::json!(work.init_env).to_string();
             Guarded::Sealed(self.context.keys.data_key().seal(&init_env_label(work.activation_id), &pairs))
         } else {

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use protocol::{ByteSize, NodeId, entity::Exec, level::FeatureLevel, peer::gossip::NodeLoad};
+use protocol::{ByteSize, NodeId, entity::Exec, peer::gossip::NodeLoad};
 use whisp_admin_api::enumerate;
 use whisp_cluster::roster::Roster;
 use whisp_containers::{Lease, PoolId, kinds::BUILTIN, min_warm, spec::AdmissionTerms};
@@ -190,11 +190,11 @@ impl ActionHosts<'_> {
         self.action.action.limits.memory_mb.into()
     }
 
-    /// The action's `instances`, if they apply. Tasks and workers have no cap, and older releases would ignore one.
+    /// The action's `instances`, if they apply. Tasks and workers have no cap.
     pub fn cap(&self) -> Option<usize> {
         let cap =
             self.action.action.limits.instances.filter(|cap| *cap > 0 && self.action.server_memory_mb.is_none())?;
-        self.context.groups.has_level(FeatureLevel::V5).then_some(cap as usize)
+        Some(cap as usize)
     }
 
     /// This node's share of the cap, without what it has borrowed or lent.
@@ -240,14 +240,14 @@ impl ActionHosts<'_> {
     }
 
     /// The cap is divided like `min-warm`, so a node's warm containers are within its share. All nodes must divide alike, so
-    /// they read the sizes from the roster, and only once no older release can be among them.
+    /// they read the sizes from the roster.
     fn share(&self, cap: usize, node: NodeId, nodes: &[NodeId]) -> usize {
         let roster = self.context.groups.roster();
         let key = min_warm::ShareKey::action(&self.action.action.fqn());
         let zone_of = |node| roster.zone(node);
         let room = |node| roster.profiles.get(&node).map(|profile| profile.memory_mb / self.memory_mb().max(1));
         let knows_sizes = nodes.iter().all(|node| room(*node).is_some());
-        if knows_sizes && self.context.groups.has_level(FeatureLevel::V7) {
+        if knows_sizes {
             min_warm::share_by_room(key, cap, node, nodes, zone_of, |node| room(node).unwrap_or(0))
         } else {
             min_warm::share_of(key, cap, node, nodes, zone_of)

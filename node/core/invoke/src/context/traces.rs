@@ -1,6 +1,6 @@
 //! Connects invocations to the tracer: which trace new work belongs to, and what its action is told.
 
-use protocol::{RawJson, TransactionId, command::AcceptedWork, level::FeatureLevel};
+use protocol::{RawJson, TransactionId, command::AcceptedWork};
 
 use super::Context;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 impl Context {
     /// The `transaction_id` of new work: `id` with the trace of the current request, or else with a new trace.
     pub fn with_trace(&self, id: &TransactionId) -> String {
-        match self.tracer.as_ref().filter(|_| self.groups.has_level(FeatureLevel::V2)) {
+        match &self.tracer {
             Some(tracer) => {
                 let trace = current_trace().unwrap_or_else(|| tracer.new_trace());
                 let mut lineage = Lineage::decode(&id.0).with_trace(trace);

@@ -12,7 +12,6 @@ use std::{
 use futures_util::future::join_all;
 use protocol::{
     FullyQualifiedName, NodeId,
-    level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -89,7 +88,7 @@ pub(super) async fn offer(context: &Context, action: &ResolvedAction) {
 
 /// Work of `action` lacks an instance here. No work is sent to a full peer, so that peer would never offer its own.
 pub(super) async fn request(context: &Context, action: &ResolvedAction) {
-    if !context.groups.has_level(FeatureLevel::V7) || context.is_draining() {
+    if context.is_draining() {
         return;
     }
     let call = RequestLoan(action.action.fqn());
@@ -112,7 +111,7 @@ async fn serve_request(context: Arc<Context>, borrower: Option<NodeId>, name: Fu
 
 /// Lends one instance of `action`, if this node can spare one.
 async fn lend(context: &Context, action: &ResolvedAction, borrower: NodeId) {
-    if !context.groups.has_level(FeatureLevel::V7) || !context.loans.may_lend() {
+    if !context.loans.may_lend() {
         return;
     }
     let sending = context.loans.sending.lock().await;

@@ -58,10 +58,7 @@ where
     Self: PeerCall<Answer = C::Answer>,
 {
     async fn send(self, peers: &Peers, node: NodeId, within: Duration) -> Result<C::Answer, PeerError> {
-        match peers.call(node, &self, within).await {
-            Err(PeerError::Unserved(_)) => peers.call(node, &self.0, within).await,
-            answer => answer,
-        }
+        peers.call(node, &self, within).await
     }
 }
 

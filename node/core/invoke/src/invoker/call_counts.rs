@@ -8,7 +8,6 @@ use protocol::{
         CallAnswer, CallCounts, CallQuery, CallSummary, Callee, MAX_SERIES, Period, RetireSeries, SummaryQuery,
     },
     command::ShardOp,
-    level::FeatureLevel,
     peer::{
         Lane, PeerCall,
         leader::{Found, Query},
@@ -128,7 +127,7 @@ impl CallCountReader {
     #[boxed]
     pub async fn retire_deleted(&self, namespace: &EntityName, totals: &[(Callee, CallCounts)]) {
         let groups = &self.0.groups;
-        if totals.len() + MAX_RETIRED < MAX_SERIES as usize || !groups.has_level(FeatureLevel::V7) {
+        if totals.len() + MAX_RETIRED < MAX_SERIES as usize {
             return;
         }
         let mut callees: Vec<Callee> = totals.iter().map(|(callee, _)| callee.clone()).collect();

@@ -12,7 +12,6 @@ use protocol::{
     cancel::{Active, ActiveQuery, ActiveState, Cancel},
     command::ShardOp,
     idempotency::Outcome,
-    level::FeatureLevel,
     peer::{Lane, PeerCall},
     retry::{annotation::NEXT_ATTEMPT, is_later_attempt},
 };
@@ -136,10 +135,7 @@ impl Invoker {
                 }
                 // The store level has left out the record that names the next attempt.
                 Outcome::Unrecorded => {
-                    let query = match self.0.context.groups.has_level(FeatureLevel::V7) {
-                        true => query_for(namespace, id),
-                        false => ActiveQuery { id: None, limit: u32::MAX, ..query_for(namespace, id) },
-                    };
+                    let query = query_for(namespace, id);
                     let unfinished = self.activations().unfinished(query).await?;
                     let later = unfinished.into_iter().find(|active| is_later_attempt(id, active.current.id));
                     // Without a record, the namespace of `named` is unknown.

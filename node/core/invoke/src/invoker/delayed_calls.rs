@@ -10,7 +10,6 @@ use protocol::{
     command::{ShardOp, ShardReply},
     delay::{
         AcceptDelayed, DelayOp, DelayReply, DelayedCall, DelayedPage, DelayedQuery, DelayedSelection, DelayedSize,
-        LEVEL,
     },
     idempotency::KeyClaim,
     peer::leader::{Found, Query},
@@ -50,7 +49,7 @@ impl DelayQuota {
 pub struct DelayedCalls<'a>(pub &'a Invoker);
 
 impl DelayedCalls<'_> {
-    /// Accepts `invocation`, which starts at `due_ms`, and binds `key` to it. The cluster must have [`LEVEL`].
+    /// Accepts `invocation`, which starts at `due_ms`, and binds `key` to it.
     ///
     /// # Errors
     /// After [`InvocationError::NotRecorded`], the call may still run.
@@ -92,10 +91,6 @@ impl DelayedCalls<'_> {
     /// [`ProposeError`] if no leader answers in time; so for the methods below.
     pub async fn page(&self, query: DelayedQuery) -> Result<DelayedPage, ProposeError> {
         let groups = self.groups();
-        // There are none below this level, and the leader may not know the query.
-        if !groups.has_level(LEVEL) {
-            return Ok(DelayedPage::default());
-        }
         match groups.query(groups.shard_of(&query.namespace), Query::Delayed(query)).await? {
             Found::Delayed(page) => Ok(page),
             _ => Err(ProposeError::Fatal("unexpected reply to a query of delayed calls".to_owned())),

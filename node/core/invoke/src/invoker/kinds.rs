@@ -5,12 +5,10 @@ mod lost;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::{FutureExt, OptionFuture, join};
-use protocol::level::FeatureLevel;
 use whisp_base::background::{self, loops};
-use whisp_cluster::raft::Groups;
 use whisp_containers::{
     backend::{Backend, labels_of},
-    kinds::{Kinds, labels},
+    kinds::labels,
 };
 use whisp_transport::liveness::Members;
 
@@ -24,13 +22,12 @@ impl Invoker {
     pub fn publish_kinds(&self, backend: Arc<dyn Backend>) -> impl Future<Output = ()> + use<> {
         let members = self.members().clone();
         members.set_container_memory(self.0.context.pools.memory_limit().as_mib());
-        let groups = self.0.context.groups.clone();
-        members.publish_kinds(&offered_labels(&groups, &*backend));
+        members.publish_kinds(&labels_of(&*backend));
         let invoker = self.clone();
         loops::KINDS.supervise(move || {
             let toolchains = backend.toolchains().filter(|_| backend.builder().is_ok()).cloned();
             let replacing = toolchains.map(|toolchains| lost::replace_interpreters(invoker.clone(), toolchains));
-            let publishing = follow_kinds(members.clone(), groups.clone(), Arc::clone(&backend));
+            let publishing = follow_kinds(members.clone(), Arc::clone(&backend));
             join(publishing, OptionFuture::from(replacing)).map(drop)
         })
     }
@@ -77,22 +74,12 @@ impl Invoker {
     }
 }
 
-/// The labels of `backend` that every node of the cluster understands. May block briefly.
-fn offered_labels(groups: &Groups, backend: &dyn Backend) -> Vec<String> {
-    let mut offered = labels_of(backend);
-    if !groups.has_level(FeatureLevel::V5) {
-        let without_image = backend.executables_only();
-        offered.retain(|kind| !(Kinds::is_built_since_level_5(kind) && without_image.contains(kind)));
-    }
-    offered
-}
-
-async fn follow_kinds(members: Members, groups: Groups, backend: Arc<dyn Backend>) {
-    let mut before = offered_labels(&groups, &*backend);
+async fn follow_kinds(members: Members, backend: Arc<dyn Backend>) {
+    let mut before = labels_of(&*backend);
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        let (groups, backend) = (groups.clone(), Arc::clone(&backend));
-        let kinds = background::blocking(move || offered_labels(&groups, &*backend)).await;
+        let backend = Arc::clone(&backend);
+        let kinds = background::blocking(move || labels_of(&*backend)).await;
         for kind in before.iter().filter(|kind| !kinds.contains(kind) && labels::requirement(kind).is_none()) {
             tracing::warn!(kind, "the interpreter of a kind was removed; `whisp status` shows the remedy");
         }

@@ -292,7 +292,7 @@ impl Invoker {
     pub(crate) fn log_key_since(&self, namespace: &EntityName, name: &str, start_ms: u64) -> Option<String> {
         let context = &self.0.context;
         let generation = context.generations.current(namespace);
-        (start_ms >= generation.since_ms).then(|| log_key(&context.groups, namespace, generation.number, name))
+        (start_ms >= generation.since_ms).then(|| log_key(namespace, generation.number, name))
     }
 
     pub(crate) fn app_logs(&self) -> Option<&AppLogs> {

@@ -9,7 +9,6 @@ use protocol::{
     command::{ShardOp, ShardReply},
     envelope::{Caller, Envelope, Input, Version, Work},
     identity::Identity,
-    level::FeatureLevel,
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
     task::Task,
 };
@@ -21,7 +20,7 @@ use whisp_entities::{
     versions::Selector,
 };
 
-use super::{Invoker, tasks::MAX_UNFINISHED};
+use super::Invoker;
 use crate::{InvocationError, flow};
 
 /// Why a dead letter was not redriven. It is still there, except after a timeout, which leaves the outcome open.
@@ -61,7 +60,6 @@ impl Invoker {
         if let Input::Task(task) = &work.input {
             // A task keeps its revision, which identifies its app. Its start chooses the version.
             self.check_same_app(&work.action, work.call().revision).await?;
-            self.check_no_overlap(&work.action, task).await?;
         } else {
             self.choose_version(&mut work).await?;
         }
@@ -121,19 +119,6 @@ impl Invoker {
         Err(RedriveError::Action(EntityError::conflict(format!(
             "The task's app '{app}' was deleted, and a new app of that name does not run its tasks. Purge the dead letter."
         ))))
-    }
-
-    /// Below feature level 5, the shard cannot queue a redrive behind the unfinished run of its schedule.
-    async fn check_no_overlap(&self, app: &FullyQualifiedName, task: &Task) -> Result<(), RedriveError> {
-        if !task.is_scheduled() || self.0.context.groups.has_level(FeatureLevel::V5) {
-            return Ok(());
-        }
-        let name = app.to_string().split_once('/').map(|(_, name)| name.to_owned());
-        let query = ActiveQuery { namespace: app.path.namespace.clone(), id: None, name, limit: MAX_UNFINISHED };
-        let unfinished = self.unfinished_tasks(query).await?;
-        let Some(run) = unfinished.iter().find(|run| run.process == task.process) else { return Ok(()) };
-        let text = format!("The schedule's task {} has not ended. Try again, or run `whisp cluster finalize`.", run.id);
-        Err(RedriveError::Action(EntityError::refused(ErrorCode::TooManyRequests, text)))
     }
 
     /// A dead letter outlives its caller's key, and all users of its namespace. The subject stays, so the own work of a

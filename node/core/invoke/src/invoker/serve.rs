@@ -8,7 +8,6 @@ use std::{
 use protocol::{
     Activation, ActivationStatus, NodeId,
     flow::Flow,
-    level::FeatureLevel,
     peer::{
         gossip::NodeLoad,
         invoke::{RanHere, RunHere, RunOutcome, RunStep, RunTask},
@@ -123,9 +122,7 @@ impl Invoker {
             Ok(Invoked::Accepted(id)) => RunOutcome::Accepted(id),
             Err(InvocationError::StillRunning(_)) => RunOutcome::StillRunning(id),
             Err(InvocationError::SentBack) => RunOutcome::Elsewhere,
-            Err(InvocationError::Recursion) if self.0.context.groups.has_level(FeatureLevel::V7) => {
-                RunOutcome::Recursion
-            }
+            Err(InvocationError::Recursion) => RunOutcome::Recursion,
             Err(_) => RunOutcome::Bounced,
         }
     }

@@ -162,9 +162,7 @@ impl Invoker {
     #[boxed]
     pub async fn tasks_on(&self, node: NodeId) -> Result<Vec<RunningTask>, PeerError> {
         let context = &self.0.context;
-        if !self.has_tasks() {
-            Ok(Vec::new())
-        } else if node == context.groups.node() {
+        if node == context.groups.node() {
             Ok(self.0.backlog.tasks.running())
         } else {
             context.groups.peers().call(node, &ListRunningTasks, PEER_TIMEOUT).await

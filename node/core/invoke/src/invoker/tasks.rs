@@ -9,7 +9,6 @@ use protocol::{
     command::AcceptedWork,
     idempotency::{KeyClaim, Outcome},
     identity::Identity,
-    level::FeatureLevel,
     peer::leader::Which,
     retry::{RetryTerms, WhenFull},
     task::{self, Task},
@@ -29,7 +28,7 @@ use crate::{
 };
 
 /// The most unfinished tasks that a list considers.
-pub(super) const MAX_UNFINISHED: u32 = 1000;
+const MAX_UNFINISHED: u32 = 1000;
 /// How long [`Invoker::await_task`] waits for a record before it checks that the task still exists.
 const AWAIT_ROUND: Duration = Duration::from_secs(30);
 /// The end of a shutdown that is left for killing the last commands and committing their records.
@@ -142,9 +141,6 @@ impl Invoker {
     /// `None` if `id` is no task of `namespace`, or if it was withdrawn or its user was removed before it started.
     #[boxed]
     pub async fn task(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<TaskSummary>, ProposeError> {
-        if !self.has_tasks() {
-            return Ok(None);
-        }
         // In this order, a task that ends between the two reads is found.
         let query = ActiveQuery { namespace: namespace.clone(), id: Some(id), name: None, limit: 1 };
         if let Some(mut task) = self.unfinished_tasks(query).await?.pop() {
@@ -183,9 +179,6 @@ impl Invoker {
         process: Option<&str>,
         limit: usize,
     ) -> Result<Vec<TaskSummary>, ProposeError> {
-        if !self.has_tasks() {
-            return Ok(Vec::new());
-        }
         let name = app.map(str::to_owned);
         let query = ActiveQuery { namespace: namespace.clone(), id: None, name, limit: MAX_UNFINISHED };
         let mut tasks = self.unfinished_tasks(query).await?;
@@ -205,11 +198,6 @@ impl Invoker {
     pub(super) async fn unfinished_tasks(&self, query: ActiveQuery) -> Result<Vec<TaskSummary>, ProposeError> {
         let found = self.activations().unfinished_tasks(query).await?;
         Ok(found.iter().filter_map(|(record, state)| summary::unfinished(record, *state)).collect())
-    }
-
-    /// Below this level no task exists, and a peer may not understand a question about tasks.
-    pub(super) fn has_tasks(&self) -> bool {
-        self.0.context.groups.has_level(FeatureLevel::V4)
     }
 
     /// Makes this node's tasks end with a record within `timeout`, because the node shuts down.

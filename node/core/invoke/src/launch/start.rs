@@ -146,7 +146,7 @@ impl Launcher {
         let output: OutputSink = match &context.logs {
             Some(logs) => {
                 let generation = context.pool_of(lease, work, action).generation;
-                let key = log_key(&context.groups, &work.namespace, generation, &action.recorded.filter_name);
+                let key = log_key(&work.namespace, generation, &action.recorded.filter_name);
                 logs.sink(key, action, process, task)
             }
             None => Box::new(|_, _| {}),

@@ -20,7 +20,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{ActivationId, ByteSize, EntityName, level::FeatureLevel};
+use protocol::{ActivationId, ByteSize, EntityName};
 use tokio::sync::Notify;
 use whisp_base::fair_permits::FairPermits;
 use whisp_base::{live::LiveSetting, task};
@@ -95,13 +95,9 @@ impl AppLog {
     }
 }
 
-/// `NAMESPACE/NAME`, followed by `#GENERATION` unless that is 0. The key is stored, so the generation needs feature level 7.
-pub(crate) fn log_key(groups: &Groups, namespace: &EntityName, generation: u64, name: &str) -> String {
-    if generation > 0 && groups.has_level(FeatureLevel::V7) {
-        format!("{namespace}/{name}#{generation}")
-    } else {
-        format!("{namespace}/{name}")
-    }
+/// `NAMESPACE/NAME`, followed by `#GENERATION` unless that is 0.
+pub(crate) fn log_key(namespace: &EntityName, generation: u64, name: &str) -> String {
+    if generation > 0 { format!("{namespace}/{name}#{generation}") } else { format!("{namespace}/{name}") }
 }
 
 impl AppLogs {

@@ -142,7 +142,7 @@ fn what_to_return(failure: &RawJson) -> Option<String> {
         .then(|| "The action returned nothing. Return an object or an array, or {} if there is no result.".to_owned())
 }
 
-pub(super) fn limits_document(limits: &MapLimits, usage: &MapUsage, has_ranges: bool) -> MapLimitsDocument {
+pub(super) fn limits_document(limits: &MapLimits, usage: &MapUsage) -> MapLimitsDocument {
     MapLimitsDocument {
         max_inputs: MAX_INPUTS,
         max_input_bytes: limits.max_item_bytes,
@@ -151,7 +151,7 @@ pub(super) fn limits_document(limits: &MapLimits, usage: &MapUsage, has_ranges: 
         max_batch: MAX_BATCH,
         max_parallel: MAX_PARALLEL,
         max_retries: RetryPolicy::MAX_RETRIES,
-        max_ranges: has_ranges.then_some(MAX_RANGES),
+        max_ranges: Some(MAX_RANGES),
         bytes: usage.bytes,
         max_bytes: limits.max_bytes,
         bytes_per_input: ROW_OVERHEAD_BYTES,

@@ -97,11 +97,6 @@ impl RerunRequest {
             settings: RunSettings { parallel, retries, max_failures, batch }.checked()?,
         })
     }
-
-    /// Whether it changes what a rerun at feature level 5 cannot.
-    pub fn needs_level_6(&self) -> bool {
-        self.then.is_some() || self.parameters.is_some() || self.settings.batch.is_some()
-    }
 }
 
 impl RunSettings {

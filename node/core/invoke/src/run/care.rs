@@ -30,7 +30,7 @@ fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction, 
     let Some(logs) = context.logs.clone() else { return Box::new(|_, _| {}) };
     let (entities, generations) = (context.entities.clone(), context.generations.clone());
     let (keys, namespace) = (Arc::clone(&context.keys), work.namespace.clone());
-    let key = log_key(&context.groups, &namespace, generation, &action.recorded.filter_name);
+    let key = log_key(&namespace, generation, &action.recorded.filter_name);
     let version = action.version.clone();
     let limit = ByteSize::mib(action.action.limits.logs_mb.into());
     let mut sink: Option<OutputSink> = None;

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use protocol::{
     EntityName, FullyQualifiedName,
-    level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -47,17 +46,15 @@ impl WaitReasons {
     pub(crate) async fn collect(context: &Context, shortages: &Shortages, namespace: &EntityName) -> Self {
         let call = ListWaits(namespace.clone());
         let mut reasons = local(shortages, namespace);
-        if context.groups.has_level(FeatureLevel::V5) {
-            let live = context.members.live();
-            let mut calls = Vec::new();
-            for peer in live
-                .iter()
-                .filter(|peer| peer.load.queued > 0 || context.members.conditions(peer.node).has_unplaceable_work)
-            {
-                calls.push(context.groups.peers().call(peer.node, &call, PEER_TIMEOUT));
-            }
-            reasons.extend(join_all(calls).await.into_iter().flatten().flatten());
+        let live = context.members.live();
+        let mut calls = Vec::new();
+        for peer in live
+            .iter()
+            .filter(|peer| peer.load.queued > 0 || context.members.conditions(peer.node).has_unplaceable_work)
+        {
+            calls.push(context.groups.peers().call(peer.node, &call, PEER_TIMEOUT));
         }
+        reasons.extend(join_all(calls).await.into_iter().flatten().flatten());
         Self(reasons)
     }
 

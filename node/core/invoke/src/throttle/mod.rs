@@ -23,7 +23,6 @@ use std::{sync::Arc, time::Duration};
 use protocol::{
     EntityName,
     identity::Identity,
-    level::FeatureLevel,
     throttle::{Counter, Rates},
 };
 use tokio::{runtime::Handle, time::Instant};
@@ -84,7 +83,6 @@ impl Drop for Permit {
 /// Admits or refuses invocations and fires. Cheap to clone.
 #[derive(Clone)]
 pub struct Throttle {
-    groups: Groups,
     entities: Entities,
     counters: Arc<Counters>,
     feed_turns: FeedTurns,
@@ -95,7 +93,7 @@ impl Throttle {
     pub fn start(groups: Groups, entities: Entities, members: Members, runtime: &Handle) -> Self {
         let counters = Arc::new(Counters::default());
         sampler::start(groups.clone(), members, Arc::clone(&counters), runtime);
-        Self { feed_turns: FeedTurns::start(groups.clone(), runtime), groups, entities, counters }
+        Self { feed_turns: FeedTurns::start(groups, runtime), entities, counters }
     }
 
     /// Counts an invocation attempt by `caller`. Returns a permit if the namespace's concurrency is limited.
@@ -145,11 +143,8 @@ impl Throttle {
         let rate = rates.invocations_per_minute.map(|n| self.check(Counter::Invocations(caller.uuid.clone()), n));
         let in_flight =
             rates.concurrent_invocations.map(|n| self.check(Counter::InFlight(caller.namespace.clone()), n));
-        let calls = rate.as_ref().and_then(|_| self.calls(&caller.namespace));
-        match (rate, calls) {
-            (Some(rate), Some(calls)) => rate.count_attempt_beside_maps(calls).await?,
-            (Some(rate), None) => rate.count_attempt().await?,
-            (None, _) => {}
+        if let Some(rate) = rate {
+            rate.count_attempt_beside_maps(self.calls(&caller.namespace)).await?;
         }
         match in_flight {
             Some(in_flight) => in_flight.acquire(acquire).await.map(Some),
@@ -159,15 +154,14 @@ impl Throttle {
 
     /// The invocations of `namespace` that its rate limit has admitted in the current minute.
     pub(crate) async fn calls_this_minute(&self, namespace: &EntityName) -> u32 {
-        let Some(calls) = self.calls(namespace) else { return 0 };
+        let calls = self.calls(namespace);
         calls.sampled().await;
         calls.entry.tally().total(current_minute())
     }
 
     /// The counter by which callers and maps learn of each other's use. It has no limit of its own.
-    fn calls(&self, namespace: &EntityName) -> Option<Check<'_>> {
-        let has_counter = self.groups.has_level(FeatureLevel::V6);
-        has_counter.then(|| self.check(Counter::Calls(namespace.clone()), u32::MAX))
+    fn calls(&self, namespace: &EntityName) -> Check<'_> {
+        self.check(Counter::Calls(namespace.clone()), u32::MAX)
     }
 
     async fn rates(&self, caller: &Identity) -> Rates {

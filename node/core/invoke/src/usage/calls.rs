@@ -5,7 +5,7 @@ use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use protocol::{
     Activation, EntityName, ShardId,
-    call_stats::{AddCalls, CallCounts, CallKey, CallType, Callee, LEVEL, Refusals, Resolution},
+    call_stats::{AddCalls, CallCounts, CallKey, CallType, Callee, Refusals, Resolution},
     command::ShardOp,
 };
 use tokio::{runtime::Handle, sync::Notify};
@@ -135,7 +135,7 @@ impl CallMeter {
 
     /// Counts a request for the web action `action` that got `status` before it became a call, if that is a refusal.
     pub fn count_refused_request(&self, owner: &EntityName, action: &ResolvedAction, status: u16) {
-        if Refusals::STATUSES.contains(&status) && self.groups.has_level(Refusals::LEVEL) {
+        if Refusals::STATUSES.contains(&status) {
             let now_ms: u64 = clock::unix_ms();
             self.update(key_of(owner, action, CallType::Refusal, now_ms), now_ms, |row| Refusals::add(row, status));
         }
@@ -150,9 +150,6 @@ impl CallMeter {
 
     /// Counts a direct call towards the failure rate of its action.
     pub fn count_direct(&self, action: CalledAction, failure: Option<FailedCall>) {
-        if !self.groups.has_level(LEVEL) {
-            return;
-        }
         let pending = &self.shards[usize::from(self.groups.shard_of(&action.namespace).0)];
         let mut direct = pending.direct.lock();
         if direct.is_empty() {
@@ -162,9 +159,6 @@ impl CallMeter {
     }
 
     fn update(&self, key: CallKey, end_ms: u64, change: impl FnOnce(&mut CallCounts)) {
-        if !self.groups.has_level(LEVEL) {
-            return;
-        }
         let pending = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
         match pending.start.decide(end_ms) {
             CountDecision::Count => pending.update(key, change),

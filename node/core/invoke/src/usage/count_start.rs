@@ -9,8 +9,9 @@ use std::{sync::OnceLock, time::Duration};
 use parking_lot::Mutex;
 use protocol::{
     ShardId,
-    call_stats::{CallAnswer, CallCounts, CallKey, CallQuery, LEVEL, SummaryQuery},
+    call_stats::{CallAnswer, CallCounts, CallKey, CallQuery, SummaryQuery},
     command::ShardOp,
+    level::FeatureLevel,
     peer::leader::{Found, Query},
 };
 use whisp_cluster::raft::{Groups, ProposeError};
@@ -47,7 +48,8 @@ pub(super) enum CountDecision {
 impl CountStart {
     pub fn new(groups: &Groups, shard: ShardId) -> Self {
         // If the local replica has the level already, every call of this process ends after the shard's time.
-        let has_begun: bool = groups.store().shard(shard).level().is_ok_and(|level| level >= LEVEL);
+        let has_begun: bool =
+            groups.store().shard(shard).level().is_ok_and(|level| level >= FeatureLevel::OLDEST_SERVED);
         let since_ms = if has_begun { OnceLock::from(0) } else { OnceLock::new() };
         Self { shard, since_ms, held: Mutex::default() }
     }
@@ -89,8 +91,8 @@ impl CountStart {
     async fn learn(&self, groups: &Groups, key: &CallKey) -> Result<u64, ProposeError> {
         let mut since_ms: u64 = self.ask(groups, key).await?;
         if since_ms == NOT_BEGUN {
-            // The shard is new, or finalizing has not reached it.
-            groups.propose_shard(self.shard, ShardOp::RaiseLevel(LEVEL)).await?;
+            // The shard is new, or the migration has not reached it.
+            groups.propose_shard(self.shard, ShardOp::RaiseLevel(FeatureLevel::OLDEST_SERVED)).await?;
             since_ms = self.ask(groups, key).await?;
         }
         Ok(*self.since_ms.get_or_init(|| since_ms))

@@ -54,12 +54,12 @@ impl EndedCall<'_> {
         self.flow?.last_step.as_deref()
     }
 
-    /// Unless the record `is_stored`, nothing of its result may be kept. The same holds unless its error `is_masked`.
-    pub fn failure(&self, is_stored: bool, is_masked: bool) -> FailedCall {
+    /// Unless the record `is_stored`, nothing of its result may be kept.
+    pub fn failure(&self, is_stored: bool) -> FailedCall {
         let failed_step = self.last_step().filter(|step| step.response.status != ActivationStatus::Success);
         let source = failed_step.unwrap_or(self.record);
         let arguments = self.flow.map_or(Some(""), |flow| flow.arguments.as_deref());
-        let full_error = arguments.filter(|_| is_stored && is_masked).and_then(|_| self.full_error(source));
+        let full_error = arguments.filter(|_| is_stored).and_then(|_| self.full_error(source));
         let error = full_error.or_else(|| kind_of_error(source));
         let status = http_status(self.record).map(|status| format!("HTTP {status}"));
         let step = failed_step.map(|step| format!("step {}", step.filter_name));

@@ -13,7 +13,6 @@ use protocol::{
     Activation, ShardId,
     command::ShardOp,
     entity::Action,
-    level::Feature,
     usage::{AddUsage, DAY_MS, Totals, UsageKey, usage_at},
 };
 use tokio::{runtime::Handle, sync::Notify};
@@ -88,9 +87,6 @@ impl Meter {
     }
 
     pub fn add_totals(&self, mut key: UsageKey, totals: &Totals) {
-        if self.groups.require(Feature::Usage).is_err() {
-            return;
-        }
         let meter = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
         let mut pending = meter.pending.lock();
         if pending.is_empty() {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use protocol::{
     EntityName, ShardId,
     kv::{Answer, Read},
-    level::{Feature, FeatureLevel, NotFinalized},
     peer::leader::{Found, Query},
     usage::{Totals, UsageKey, UsageQuery},
 };
@@ -23,8 +22,6 @@ const MB_MS_PER_GB_SECOND: f64 = 1024.0 * 1000.0;
 pub enum UsageError {
     #[error("{0}")]
     Invalid(String),
-    #[error(transparent)]
-    NotFinalized(#[from] NotFinalized),
     #[error(transparent)]
     Unavailable(#[from] ProposeError),
 }
@@ -48,23 +45,18 @@ impl Reports {
         let name =
             |text| EntityName::new(text).map_err(|_| UsageError::Invalid(format!("{text:?} is not a namespace")));
         let namespace = request.namespace.as_deref().map(name).transpose()?;
-        self.groups.require(Feature::Usage)?;
         let shards = match &namespace {
             Some(namespace) => vec![self.groups.shard_of(namespace)],
             None => self.groups.shards().collect(),
         };
         let mut grouped = BTreeMap::new();
-        let mut state = self.groups.has_level(FeatureLevel::V3).then(Vec::<StoredState>::new);
+        let mut state = Vec::<StoredState>::new();
         for shard in shards {
             let query = UsageQuery { namespace: namespace.clone(), first_day, last_day, after: None, limit: PAGE_ROWS };
             self.read(shard, query, by, &mut grouped).await?;
-            if let Some(state) = &mut state {
-                state.extend(self.stored_state(shard, namespace.as_ref()).await?);
-            }
+            state.extend(self.stored_state(shard, namespace.as_ref()).await?);
         }
-        if let Some(state) = &mut state {
-            state.sort_by(|a, b| a.namespace.cmp(&b.namespace));
-        }
+        state.sort_by(|a, b| a.namespace.cmp(&b.namespace));
         let mut total = Totals::default();
         grouped.values().for_each(|totals| total.add(totals));
         let row = |((day, namespace, action), totals): (GroupKey, Totals)| UsageRow {
@@ -80,7 +72,7 @@ impl Reports {
             prices: Prices::clone(&self.prices),
             rows: grouped.into_iter().map(row).collect(),
             total: priced(&total, &self.prices),
-            state,
+            state: Some(state),
         })
     }
 

@@ -4,7 +4,6 @@ use protocol::{
     EntityName, FullyQualifiedName,
     command::{Condition, MetaKey, MetaTxn},
     document::Document,
-    level::FeatureLevel,
 };
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::{
@@ -146,9 +145,6 @@ pub async fn release(groups: &Groups, names: &HostNames, host: &str) -> Result<(
 /// Adds to `txn` the retirement of every label of `namespace`. Visitors still know them, so neither another namespace
 /// nor a later owner of this one may get them unless an operator says so. Blocks.
 pub(crate) fn retire_all(groups: &Groups, namespace: &EntityName, txn: &mut MetaTxn) -> Result<(), DocumentError> {
-    if !groups.has_level(FeatureLevel::V3) {
-        return Ok(());
-    }
     // The count is read first: if a label is claimed after that, the count's condition fails.
     recount(groups, namespace, txn, |_| 0)?;
     groups.visit_documents::<Claim>(CLAIMS, |key, Versioned { revision, value }| {
@@ -242,9 +238,6 @@ impl Entry {
 
     /// The transaction that gives the name to `namespace`, without the claim itself.
     fn reserve(&self, groups: &Groups, names: &HostNames, namespace: &EntityName) -> Result<MetaTxn, HostError> {
-        groups
-            .require_level(FeatureLevel::V3, "Host names of apps need")
-            .map_err(|error| refused(error.to_string()))?;
         let name = names.full_name(&self.host);
         let taken = |cause: &str| Err(HostError::Taken(format!("The host name {name} {cause}.")));
         if names.is_own(&name) {

@@ -16,7 +16,7 @@ mod transport;
 
 use std::time::Duration;
 
-use protocol::{Revision, command::MetaTxn, document::Document, level::Feature};
+use protocol::{Revision, command::MetaTxn, document::Document};
 use whisp_cluster::raft::{Groups, PROPOSE_TIMEOUT};
 
 use self::{
@@ -28,7 +28,7 @@ use self::{
 use crate::{
     AcmeConfig, TlsError,
     certificate::{format_time, now},
-    cluster::{Cluster, MAX_SLEEP, RETRY_DELAY, delay_until, document, read},
+    cluster::{Cluster, RETRY_DELAY, delay_until, document, read},
     host_name,
 };
 
@@ -65,8 +65,6 @@ async fn place_orders(mut cluster: Cluster, acme: &AcmeConfig) {
     loop {
         let delay = match order_next(&cluster, acme).await {
             Ok(delay) => delay,
-            // Finalizing wakes this task.
-            Err(TlsError::NotFinalized(_)) => MAX_SLEEP,
             Err(error) => {
                 tracing::warn!(%error, "failed to schedule ACME orders");
                 RETRY_DELAY
@@ -78,7 +76,6 @@ async fn place_orders(mut cluster: Cluster, acme: &AcmeConfig) {
 
 /// Orders for the next domain, if one is due. Returns the delay until the next call.
 async fn order_next(cluster: &Cluster, acme: &AcmeConfig) -> Result<Duration, TlsError> {
-    cluster.groups.require(Feature::Certificates)?;
     let schedule = Schedule::read(cluster, acme).await?;
     match schedule.next_step(now()) {
         NextStep::Order(domain) => order_under_lease(cluster, acme, &schedule, domain).await,
@@ -181,7 +178,6 @@ pub(crate) async fn request_renewal(cluster: &Cluster, domain: &str) -> Result<(
         return Err(TlsError::Refused("ACME is off on this node; see `tls.acme` in the configuration".to_owned()));
     };
     groups.up_to_date(PROPOSE_TIMEOUT).await?;
-    groups.require(Feature::Certificates)?;
     let schedule = Schedule::read(cluster, acme).await?;
     let Some(domain) = host_name(domain).filter(|domain| schedule.names.contains_key(domain)) else {
         return Err(TlsError::Refused(format!(

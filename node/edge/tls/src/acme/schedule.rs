@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use protocol::{
     command::{Condition, MetaTxn},
     document::Document,
-    level::FeatureLevel,
 };
 use whisp_cluster::documents::Versioned;
 
@@ -28,8 +27,7 @@ const MAX_DELETIONS: usize = 100;
 
 pub(crate) struct Schedule<'a> {
     acme: &'a AcmeConfig,
-    /// `None` below feature level 4, where no limit is counted.
-    certificates_per_week: Option<u32>,
+    certificates_per_week: u32,
     pub names: BTreeMap<String, NameOrigin>,
     /// Also of released names, so that claiming one again costs no order.
     pub states: BTreeMap<String, Versioned<DomainState>>,
@@ -44,14 +42,11 @@ pub(super) enum NextStep<'a> {
 
 impl<'a> Schedule<'a> {
     pub async fn read(cluster: &Cluster, acme: &'a AcmeConfig) -> Result<Self, TlsError> {
-        // The names are read before the level, so that no label is ordered without its limits.
         let names = names::wanted(cluster).await?;
-        let has_limits = cluster.groups.has_level(FeatureLevel::V4);
         // The buckets are read before the states, so that no order seems to wait for the token that it holds.
         let buckets = at_ca(&cluster.groups, acme).await?;
         let states = at_ca(&cluster.groups, acme).await?;
-        let certificates_per_week = has_limits.then_some(cluster.certificates_per_week);
-        Ok(Self { acme, certificates_per_week, names, states, buckets })
+        Ok(Self { acme, certificates_per_week: cluster.certificates_per_week, names, states, buckets })
     }
 
     pub(super) fn next_step(&self, now: i64) -> NextStep<'_> {
@@ -150,11 +145,10 @@ impl<'a> Schedule<'a> {
 
     /// The limits on the next order for `name`.
     pub(super) fn limits<'s>(&'s self, name: &'s str) -> Vec<Limit<'s>> {
-        let Some(certificates_per_week) = self.certificates_per_week else { return Vec::new() };
         let mut limits = Limit::of_name(name);
         if !self.is_renewal(name) {
             let namespace = self.names.get(name).and_then(NameOrigin::namespace);
-            limits.extend(Limit::shared(name, namespace, certificates_per_week));
+            limits.extend(Limit::shared(name, namespace, self.certificates_per_week));
         }
         limits
     }

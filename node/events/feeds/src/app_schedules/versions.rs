@@ -17,7 +17,6 @@ use protocol::{
     document::{Document, Table},
     entity::{Action, Entity},
     feed::FeedId,
-    level::FeatureLevel,
     messages,
 };
 use serde::{Deserialize, Serialize};
@@ -142,9 +141,6 @@ struct Switch {
 
 impl Switch {
     async fn pending(context: &Arc<Context>, app: &FullyQualifiedName) -> Result<Option<Self>, Unavailable> {
-        if !context.groups.has_level(FeatureLevel::V5) {
-            return Ok(None);
-        }
         let name = app.clone();
         let read = move |context: &Context| {
             let sets = context.groups.document::<ScheduleSets>(&name.to_string())?;

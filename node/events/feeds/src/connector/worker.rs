@@ -9,7 +9,7 @@ use tokio::{io::BufReader, net::UnixStream, sync::mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use whisp_base::task::boxed;
 
-use super::{CallId, Capabilities, FRAMING, FromWorker, MAX_MESSAGE, Method, Output, ToWorker};
+use super::{CallId, FRAMING, FromWorker, MAX_MESSAGE, Method, Output, ToWorker};
 use crate::{
     redact::redact,
     source::{Batch, Feed, Position, Sink, SourceError},
@@ -43,7 +43,7 @@ async fn serve(mut stream: UnixStream) -> io::Result<()> {
             match codec::decode(&frame).map_err(io::Error::other)? {
                 ToWorker::Start { call, source, feed, method } => {
                     let (acknowledge, acknowledged) = mpsc::channel(1);
-                    let link = Link::new(call, &feed, outgoing.clone(), acknowledged);
+                    let link = Link::new(call, outgoing.clone(), acknowledged);
                     let task = AbortOnDropHandle::new(tokio::spawn(link.run(source, feed, method)));
                     calls.insert(call, (acknowledge, task));
                 }
@@ -65,12 +65,11 @@ struct Link {
     call: CallId,
     outgoing: mpsc::Sender<Bytes>,
     acknowledged: mpsc::Receiver<()>,
-    node: Capabilities,
 }
 
 impl Link {
-    fn new(call: CallId, feed: &str, outgoing: mpsc::Sender<Bytes>, acknowledged: mpsc::Receiver<()>) -> Self {
-        Self { call, outgoing, acknowledged, node: serde_json::from_str(feed).unwrap_or_default() }
+    fn new(call: CallId, outgoing: mpsc::Sender<Bytes>, acknowledged: mpsc::Receiver<()>) -> Self {
+        Self { call, outgoing, acknowledged }
     }
 
     async fn run(mut self, source: String, feed: String, method: Method) {
@@ -109,7 +108,6 @@ impl Link {
 #[boxed]
 impl Sink for Link {
     async fn deliver(&mut self, batch: Batch) -> Result<(), SourceError> {
-        let batch = if self.node.keyed_fires { batch } else { batch.without_keys() };
         self.send(FromWorker::Output(self.call, Output::Batch(batch))).await?;
         self.acknowledged.recv().await.ok_or_else(disconnected)
     }
@@ -122,30 +120,4 @@ impl Sink for Link {
 
 fn disconnected() -> SourceError {
     SourceError("the node has stopped the feed".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::{FullyQualifiedName, RawJson};
-
-    use super::*;
-    use crate::{connector::feed_json, source::Event};
-
-    #[tokio::test]
-    async fn only_a_node_that_asks_gets_keyed_fires() {
-        let feed = Feed { trigger: FullyQualifiedName::parse("n/t").unwrap(), id: "1".into(), config: 7.into() };
-        let keyed = Event::KeyedFire(RawJson::empty_object(), vec!["k".into()]);
-        let released = (serde_json::to_string(&feed).unwrap(), Event::Fire(RawJson::empty_object()));
-        for (json, expected) in [released, (feed_json(&feed), keyed.clone())] {
-            assert_eq!(serde_json::from_str::<Feed>(&json).unwrap().config, feed.config);
-            let (outgoing, mut sent) = mpsc::channel(1);
-            let (acknowledge, acknowledged) = mpsc::channel(1);
-            acknowledge.try_send(()).unwrap();
-            let batch = Batch { events: vec![keyed.clone()], position: Position::new() };
-            Link::new(1, &json, outgoing, acknowledged).deliver(batch).await.unwrap();
-            let message: FromWorker = codec::decode(&sent.try_recv().unwrap()).unwrap();
-            let FromWorker::Output(_, Output::Batch(batch)) = message else { panic!("not a batch") };
-            assert_eq!(batch.events, [expected]);
-        }
-    }
 }

@@ -1,13 +1,12 @@
 //! From the parameters of a CREATE or UPDATE to the feed that is stored.
 
-use protocol::{feed::FeedId, level::FeatureLevel};
+use protocol::feed::FeedId;
 use serde_json::Value;
 
 use super::{Call, Failure};
 use crate::{
     secrets::{self, Configured, Given},
-    source::{Feed, Parameters, Request, Source},
-    sources::{credentials::PREVIOUS_SECRET, incidents::IncidentSource},
+    source::{Feed, Parameters, Request},
     subscription::{Loaded, Spec},
 };
 
@@ -40,17 +39,6 @@ impl Call<'_> {
         };
         let Configured { with_values: config, with_references } =
             secrets::configure(self.source, &request, &given, references)?;
-        if let Some(option) = self.source.needs_level_3(&config) {
-            self.require_level_3(option)?;
-        }
-        let additions = [
-            (self.source.name() == IncidentSource.name(), "A feed of incidents needs"),
-            (config.pointer(PREVIOUS_SECRET.pointer).is_some(), "previousSecret needs"),
-        ];
-        if let Some((_, what_needs)) = additions.into_iter().find(|(is_used, _)| *is_used) {
-            let checked = self.context.groups.require_level(FeatureLevel::V5, what_needs);
-            checked.map_err(|error| Failure::Refused(error.to_string()))?;
-        }
         let text = with_references.to_string();
         if text.len() > MAX_CONFIG {
             return Err(Failure::Refused(format!("the feed's parameters exceed {MAX_CONFIG} bytes")));
@@ -69,7 +57,6 @@ impl Call<'_> {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        self.require_level_3("a secret")?;
         self.require_key()?;
         let namespace = self.trigger.path.namespace.clone();
         Ok(self.context.read(move |context| secrets::read(names, |name| context.host.secret(&namespace, name))).await?)
@@ -82,10 +69,5 @@ impl Call<'_> {
             return Ok(());
         }
         Err(Failure::Refused("A feed that names a secret needs a deployer's key in 'authKey'.".to_owned()))
-    }
-
-    fn require_level_3(&self, option: &str) -> Result<(), Failure> {
-        let checked = self.context.groups.require_level(FeatureLevel::V3, &format!("{option} needs"));
-        checked.map_err(|error| Failure::Refused(error.to_string()))
     }
 }

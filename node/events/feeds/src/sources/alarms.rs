@@ -144,12 +144,6 @@ impl Source for Alarms {
             _ => None,
         }
     }
-
-    fn needs_level_3(&self, config: &Value) -> Option<&'static str> {
-        let is_standard =
-            matches!(timing_of(config).ok()?.kind, Kind::Cron { dialect: Some(CronDialect::Standard), .. });
-        is_standard.then_some("cronDialect standard")
-    }
 }
 
 impl Schedule for Alarms {

@@ -78,10 +78,6 @@ impl Source for S3 {
     fn secrets(&self, config: &Value) -> Vec<String> {
         super::credentials::values(self.name(), config)
     }
-
-    fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {
-        Some("an S3 feed")
-    }
 }
 
 #[boxed]

@@ -68,10 +68,6 @@ impl Source for State {
         Vec::new()
     }
 
-    fn needs_level_3(&self, _config: &Value) -> Option<&'static str> {
-        Some("a feed of state changes")
-    }
-
     fn watch(&self, config: &Value) -> Option<Watch> {
         Some(watch_of(config))
     }

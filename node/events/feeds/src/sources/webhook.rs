@@ -122,17 +122,6 @@ impl Source for Webhook {
         let Some(Endpoint { token, signature, previous_secret, .. }) = Endpoint::of(config) else { return Vec::new() };
         signature.map(|signature| signature.secret).into_iter().chain(previous_secret).chain([token]).collect()
     }
-
-    fn needs_level_3(&self, config: &Value) -> Option<&'static str> {
-        let endpoint = Endpoint::of(config)?;
-        let options = [
-            (matches!(endpoint.scheme(), Some(Scheme::Standard | Scheme::Stripe)), "this signature"),
-            (endpoint.id_header.is_some(), "idHeader"),
-            (endpoint.id_field.is_some(), "idField"),
-            (endpoint.raw_body, "rawBody"),
-        ];
-        options.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
-    }
 }
 
 /// Applies the parameters `signature` and `secret` to `current`.

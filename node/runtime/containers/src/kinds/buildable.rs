@@ -26,11 +26,6 @@ impl Kinds {
         self.buildable.contains(&kind) && (!has(&self.offered) || has(&self.executables_only))
     }
 
-    /// Whether nodes below feature level 5 do not know that `kind` is built. They take a peer's offer of it for an image.
-    pub fn is_built_since_level_5(kind: &str) -> bool {
-        [Tool::Go, Tool::Php, Tool::Ruby].into_iter().any(|tool| kinds_of(tool)[1..].contains(&kind))
-    }
-
     /// The default kind of each compiled language that only a build runs here.
     pub fn compiled_defaults(&self) -> Vec<String> {
         let kinds = self.plus_buildable();

@@ -27,7 +27,6 @@ pub fn run_helper(arguments: &[String]) -> Option<ExitCode> {
         Some((program, _)) if program == whisp_sandbox::INIT_COMMAND => Some(whisp_sandbox::init_main()),
         Some((program, _)) if program == whisp_sandbox::MOUNT_COMMAND => Some(whisp_sandbox::mount_main()),
         Some((program, rest)) if program == "unpack" => Some(archive::main(rest)),
-        Some((program, rest)) if program == "run-build" => Some(whisp_jobs::legacy::main(rest)),
         Some((program, _)) if program == whisp_jobs::COMMAND => Some(whisp_jobs::main()),
         Some((program, rest)) if program == "launch-exec" => Some(launch_exec::main(rest)),
         _ => None,

@@ -86,7 +86,6 @@ impl Failure {
     fn of(prefix: &str, error: GatewayError) -> Self {
         Self::Request(match error {
             GatewayError::Refused(text) => return Self::Refused(format!("{prefix}{text}")),
-            GatewayError::NotFinalized(error) => error.into(),
             GatewayError::Propose(error) => error.into(),
             // wskdeploy retries on this text.
             GatewayError::Contended => {

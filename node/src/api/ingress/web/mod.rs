@@ -42,9 +42,7 @@ use actix_web::{
         },
     },
 };
-use protocol::{
-    ActivationId, ByteSize, ErrorCode, TransactionId, call_stats::Refusals, error::ErrorBody, level::Feature, messages,
-};
+use protocol::{ActivationId, ByteSize, ErrorCode, TransactionId, call_stats::Refusals, error::ErrorBody, messages};
 use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::{AdmittedInput, Caller, Role},
@@ -138,7 +136,6 @@ impl WebCall<'_> {
             Ok(freshness) => freshness,
             Err(error) => return Box::pin(self.refuse_early(path, error)).await,
         };
-        self.state.groups.require(Feature::WebActions)?;
         let url = WebUrl::parse(path).ok_or_else(ApiError::no_route)?;
         if !METHODS.split(", ").any(|method| method == self.request.method().as_str()) {
             return Ok(self.method_not_allowed());

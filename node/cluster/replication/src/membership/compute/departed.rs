@@ -9,7 +9,6 @@ use futures_util::future::try_join_all;
 use protocol::{
     command::{MetaCommand, ShardOp},
     forgotten::ForgottenSessions,
-    level::FeatureLevel,
 };
 use raft_store::NewestSession;
 use whisp_base::{
@@ -50,9 +49,6 @@ async fn update_shards(groups: &Groups, in_shards: &ForgottenSessions) -> Result
 
 /// Taking one node at a time bounds the keys that one entry of a shard deletes.
 async fn forget_one(groups: &Groups) -> Result<(), PassError> {
-    if !groups.has_level(FeatureLevel::V6) {
-        return Ok(());
-    }
     let sessions = groups.store().meta().sessions()?;
     let table = groups.node_table()?.value;
     let departed = sessions.into_iter().find(|newest| !newest.open && table.get(newest.session.node).is_none());

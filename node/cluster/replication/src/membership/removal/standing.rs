@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use protocol::{
     NodeId,
-    level::FeatureLevel,
-    peer::{Lane, PeerCall, level::GetCapabilities},
+    peer::{Lane, PeerCall},
 };
 use raft_store::{Store, Tokens};
 use serde::{Deserialize, Serialize};
@@ -48,20 +47,12 @@ pub enum Standing {
     Removed,
     /// The node that was asked belongs to another cluster.
     Foreign,
-    /// The node that was asked runs an earlier release.
-    Unknown,
 }
 
 impl GetStanding {
     #[boxed]
     pub async fn ask(&self, peers: &Peers, address: &str) -> Result<Standing, PeerError> {
-        match peers.call_address(address, self, ASK_TIMEOUT).await {
-            Err(unserved @ PeerError::Unserved(_)) => {
-                let highest = peers.call_address(address, &GetCapabilities, ASK_TIMEOUT).await?.highest;
-                if highest < FeatureLevel::V6 { Ok(Standing::Unknown) } else { Err(unserved) }
-            }
-            answer => answer?.map_err(PeerError::Unreachable),
-        }
+        peers.call_address(address, self, ASK_TIMEOUT).await?.map_err(PeerError::Unreachable)
     }
 
     async fn answer(&self, groups: &Groups) -> Result<Standing, TableError> {

@@ -2,7 +2,6 @@
 
 use std::{
     future::pending,
-    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
@@ -71,7 +70,7 @@ impl Link {
     }
 
     async fn send_heartbeat(&self, request: &Request, call: RaftCall, within: Duration) -> Answer {
-        let is_batched = !self.is_old.load(Ordering::Relaxed) && self.quiescence.is_quiescent(self.group);
+        let is_batched = self.quiescence.is_quiescent(self.group);
         let acknowledged = self.acknowledgements.get(self.to, self.group);
         let answer = match is_batched {
             true => self.call_in_batch(call, within).await,

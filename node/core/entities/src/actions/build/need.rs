@@ -5,7 +5,6 @@ use protocol::{
     app::{self, NATIVE_IMAGE},
     built::{self, BuildRecord},
     entity::{Entity, ExecBody, Parameters, exec::CodeBody},
-    level::FeatureLevel,
 };
 use whisp_plan::{
     PlanSettings, builds_executable, can_build,
@@ -108,12 +107,6 @@ impl Entities {
             )));
         }
         Ok(scope)
-    }
-
-    /// # Errors
-    /// If the cluster may have a node that does not know built actions.
-    pub fn check_build_level(&self) -> Result<(), EntityError> {
-        Ok(self.0.groups.require_level(FeatureLevel::V3, "Builds need")?)
     }
 
     /// Every update with code asks, so a cached entity is read on this thread.

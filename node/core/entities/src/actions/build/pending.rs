@@ -10,7 +10,6 @@ use protocol::{
     document::Document,
     entity::{Action, ExecBody, Parameters, exec::CodeBody},
     identity::UserDeletion,
-    level::FeatureLevel,
     messages,
 };
 use whisp_cluster::data_key::DataKey;
@@ -78,7 +77,7 @@ impl Entities {
         self.check_disk_space()?;
         let name = candidate.name.clone();
         let limits = self.limits(&name.path.namespace).await?;
-        put::check_content(&put, &limits, &self.0.limits, self.0.groups.feature_level())?;
+        put::check_content(&put, &limits, &self.0.limits)?;
         self.up_to_date().await?;
         let replaced = self.replaced(&name).await?;
         replaced.check_no_rollout()?;
@@ -109,9 +108,7 @@ impl Entities {
     }
 
     fn build_request(&self, action: &Action, source: Bytes, scope: BuildScope) -> Result<BuildRequest, EntityError> {
-        let mut settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.message))?;
-        settings.for_old_nodes = !self.0.groups.has_level(FeatureLevel::V4);
-        settings.predates_programs = !self.0.groups.has_level(FeatureLevel::V5);
+        let settings = PlanSettings::of(action).map_err(|refusal| EntityError::bad_request(refusal.message))?;
         let kind = action.exec.kind().to_owned();
         let form = match (scope, whisp_plan::source_file_name(&kind)) {
             (BuildScope::InterpreterOnly, _) => None,
@@ -121,7 +118,7 @@ impl Entities {
         Ok(BuildRequest {
             kind,
             source,
-            files: self.0.groups.has_level(FeatureLevel::V5).then(|| large_files::offer(self, action)),
+            files: Some(large_files::offer(self, action)),
             form,
             settings,
             variables: Default::default(),

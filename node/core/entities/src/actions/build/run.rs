@@ -13,7 +13,6 @@ use protocol::{
 use serde_json::json;
 use tokio::sync::mpsc;
 use whisp_base::task::boxed;
-use whisp_cluster::roster::Roster;
 use whisp_containers::backend::process::builds::{
     BuildError, BuildEvent, BuildLog, BuildOutput, BuildPermit, BuildRequest, Builder, Layering, PreparedBuild,
     QueuedBuild, StoredLayer,
@@ -146,7 +145,7 @@ impl Entities {
         log.warn(Vec::from_iter(java.warning(&prepared))).await;
 
         let PendingBuild { name, put, request, digests, .. } = pending;
-        let architecture = self.0.groups.has_level(Roster::LEVEL).then(|| std::env::consts::ARCH.to_owned());
+        let architecture = Some(std::env::consts::ARCH.to_owned());
         let record = BuildRecord { architecture, ..record_of(digest, &request, &prepared, &output) };
         let binary = request.form.is_some();
         Ok(FinishedBuild { reuses_check, name, put, output, binary, record, digests, prepared, _permit: permit })

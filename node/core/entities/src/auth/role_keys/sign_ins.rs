@@ -86,7 +86,7 @@ impl RoleKeys {
         role: Role,
         lifetime: Duration,
     ) -> Result<(KeyInfo, Credentials), KeyError> {
-        let keys = self.writable_keys(namespace).await?;
+        let keys = self.users.named_keys(namespace).await?;
         let at = path(namespace, name);
         if keys.all.iter().any(|(other, ..)| *other == at) {
             return Err(KeyError::Exists(name.to_owned()));

@@ -205,7 +205,7 @@ impl Survey {
         let (share_bytes, is_critical) = (room.share_bytes(), room.is_critical());
         let mut survey = Self::default();
         for (shard, reader) in groups.shards().map(|shard| (shard, groups.store().shard(shard))) {
-            if reader.level()? < FeatureLevel::V7 {
+            if reader.level()? < FeatureLevel::OLDEST_SERVED {
                 continue;
             }
             let (mut sizes, mut queued) = (reader.record_sizes()?, BTreeMap::<EntityName, u64>::new());

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::{StreamExt, TryStreamExt, future::join_all, stream};
 use protocol::{
     ByteSize, NodeId,
-    level::FeatureLevel,
     peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -67,7 +66,7 @@ impl Trials {
 
     #[boxed]
     async fn plan(&self, target: &Target) -> Result<Plan, Failure> {
-        if target.action.processes.workers.is_empty() || !self.context().groups.has_level(FeatureLevel::V5) {
+        if target.action.processes.workers.is_empty() {
             return Ok(Plan::default());
         }
         let is_first = self.serving(target).await?.is_none();

@@ -88,20 +88,12 @@ impl PeerCall for Block {
     type Answer = bool;
 }
 
-/// How a link sends. It receives from a link of either mode.
-pub(super) enum Mode {
-    /// Only segments within the base window, which is what peers below feature level 4 accept.
-    StopAndWait,
-    Pipelined(Budget),
-}
-
 pub(super) struct Link {
     pub id: u64,
     pub node: NodeId,
     pub peers: Peers,
     pub inbox: Inbox,
     window: Window,
-    is_pipelined: bool,
     /// Notified once the other end exists.
     connected: Notify,
     closed: CancellationToken,
@@ -109,18 +101,13 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn new(id: u64, node: NodeId, peers: Peers, mode: Mode) -> Arc<Self> {
-        let (is_pipelined, budget) = match mode {
-            Mode::StopAndWait => (false, Budget::new(0)),
-            Mode::Pipelined(budget) => (true, budget),
-        };
+    pub fn new(id: u64, node: NodeId, peers: Peers, budget: Budget) -> Arc<Self> {
         Arc::new(Self {
             id,
             node,
             peers,
             inbox: Inbox::default(),
             window: Window::new(budget),
-            is_pipelined,
             connected: Notify::new(),
             closed: CancellationToken::new(),
             closed_by_peer: AtomicBool::new(false),
@@ -209,7 +196,7 @@ impl Link {
                 end => break end.is_ok(),
             };
             while_sending(&mut blocks, self.window.acquire(cost(&data))).await?;
-            if self.is_pipelined && (data.len() >= BULK_THRESHOLD || !blocks.is_empty()) {
+            if data.len() >= BULK_THRESHOLD || !blocks.is_empty() {
                 blocks.push(self.send_block(Block { id: self.id, number, data }, &queued));
                 // With one waiting block each, links share the connection equally.
                 while_sending(&mut blocks, queued.notified()).await?;

@@ -52,13 +52,13 @@ impl Pair {
     }
 
     /// A tunnel, and the server's socket.
-    fn open(&self, mode: fn() -> Mode) -> (Tunnel, DuplexStream) {
+    fn open(&self, budget: fn() -> Budget) -> (Tunnel, DuplexStream) {
         let (id, runtime) = (rand::random(), Handle::current());
         let (socket, upstream) = tokio::io::duplex(64 << 10);
-        let link = Link::new(id, CLIENT, self.server.peers.clone(), mode());
+        let link = Link::new(id, CLIENT, self.server.peers.clone(), budget());
         let pump = Arc::clone(&link).run_server(upstream);
         self.server.tunnels.start(End { link, server: None }, pump, &runtime);
-        let link = Link::new(id, SERVER, self.client.peers.clone(), mode());
+        let link = Link::new(id, SERVER, self.client.peers.clone(), budget());
         link.connected();
         (self.client.tunnels.start_client_end(link, &runtime), socket)
     }
@@ -66,10 +66,6 @@ impl Pair {
     fn bulk_calls(&self) -> [u64; 2] {
         [&self.client, &self.server].map(|node| node.peers.totals().lanes[Lane::Bulk as usize].calls)
     }
-}
-
-fn pipelined() -> Mode {
-    Mode::Pipelined(Budget::default())
 }
 
 fn noise() -> Vec<u8> {
@@ -99,8 +95,8 @@ async fn read_to_end(tunnel: &Tunnel) -> io::Result<Vec<u8>> {
 }
 
 /// Sends large and small writes through an echo server, and calls `midway` between two of them.
-async fn assert_echo(pair: &Pair, mode: fn() -> Mode, midway: impl Fn()) {
-    let (tunnel, socket) = pair.open(mode);
+async fn assert_echo(pair: &Pair, budget: fn() -> Budget, midway: impl Fn()) {
+    let (tunnel, socket) = pair.open(budget);
     let data = noise();
     let echo = async {
         let (mut reader, mut writer) = tokio::io::split(socket);
@@ -123,13 +119,11 @@ async fn assert_echo(pair: &Pair, mode: fn() -> Mode, midway: impl Fn()) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_arrives_in_order_in_every_mode() {
+async fn data_arrives_in_order_with_any_budget() {
     let pair = Pair::start().await;
-    assert_echo(&pair, || Mode::StopAndWait, || ()).await;
-    assert_eq!(pair.bulk_calls(), [0, 0], "an older peer would not know blocks");
-    assert_echo(&pair, pipelined, || ()).await;
+    assert_echo(&pair, Budget::default, || ()).await;
     assert!(!pair.bulk_calls().contains(&0));
-    assert_echo(&pair, || Mode::Pipelined(Budget::new(0)), || ()).await;
+    assert_echo(&pair, || Budget::new(0), || ()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,7 +134,7 @@ async fn a_transfer_survives_a_token_rotation() {
         pair.client.peers.set_tokens("next", Some("token"));
         pair.server.peers.set_tokens("next", Some("token"));
     };
-    assert_echo(&pair, pipelined, rotate).await;
+    assert_echo(&pair, Budget::default, rotate).await;
 }
 
 #[tokio::test]
@@ -151,7 +145,7 @@ async fn an_upload_does_not_wait_for_answers() {
         let _ = arrived.try_send(block.data.len());
         std::future::pending()
     });
-    let (tunnel, _socket) = pair.open(pipelined);
+    let (tunnel, _socket) = pair.open(Budget::default);
     let mut missing = MAX_WINDOW - BASE_WINDOW;
     write_all(&tunnel, &noise()[..missing]).await.unwrap();
     while missing > 0 {
@@ -162,10 +156,10 @@ async fn an_upload_does_not_wait_for_answers() {
 #[tokio::test]
 async fn a_stalled_upload_blocks_neither_its_response_nor_other_tunnels() {
     let pair = Pair::start().await;
-    let (tunnel, mut socket) = pair.open(pipelined);
+    let (tunnel, mut socket) = pair.open(Budget::default);
     let data = noise();
     let meanwhile = async {
-        assert_echo(&pair, pipelined, || ()).await;
+        assert_echo(&pair, Budget::default, || ()).await;
         socket.write_all(b"too large").await.unwrap();
         drop(socket);
         read_to_end(&tunnel).await.unwrap()
@@ -179,7 +173,7 @@ async fn a_stalled_upload_blocks_neither_its_response_nor_other_tunnels() {
 #[tokio::test]
 async fn a_lost_peer_fails_the_client_and_closes_the_servers_socket() {
     let pair = Pair::start().await;
-    let (tunnel, mut socket) = pair.open(pipelined);
+    let (tunnel, mut socket) = pair.open(Budget::default);
     let data = noise();
     write_all(&tunnel, &data[..MAX_WINDOW]).await.unwrap();
     pair.server.peers.stop().await;

@@ -20,7 +20,7 @@ static ACME: LazyLock<AcmeConfig> =
 impl Schedule<'static> {
     fn empty() -> Self {
         let (names, states, buckets) = Default::default();
-        Self { acme: &ACME, certificates_per_week: Some(50), names, states, buckets }
+        Self { acme: &ACME, certificates_per_week: 50, names, states, buckets }
     }
 
     /// Claims `{namespace}0.{domain}` and so on.

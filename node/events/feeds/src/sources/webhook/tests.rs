@@ -333,9 +333,8 @@ fn the_raw_body_is_exact_and_may_have_any_type() {
 }
 
 #[test]
-fn options_of_level_3_are_shown_and_leave_no_trace_when_removed() {
+fn options_are_shown_and_leave_no_trace_when_removed() {
     let plain = configure(None, json!({})).unwrap();
-    assert_eq!(Webhook.needs_level_3(&plain.config), None);
     for (name, value, removal) in [
         ("idHeader", json!("x-id"), json!("")),
         ("idField", json!("id"), json!("")),
@@ -343,12 +342,8 @@ fn options_of_level_3_are_shown_and_leave_no_trace_when_removed() {
     ] {
         let feed = configure(Some(&plain), json!({ name: value })).unwrap();
         let feed = configure(Some(&feed), json!({ "headers": "" })).unwrap();
-        assert_eq!((Webhook.needs_level_3(&feed.config), &Webhook.describe(&feed, "")[name]), (Some(name), &value));
+        assert_eq!(Webhook.describe(&feed, "")[name], value);
         assert_eq!(configure(Some(&feed), json!({ name: removal })).unwrap().config, plain.config);
-    }
-    for (scheme, is_new) in [("github", false), ("slack", false), ("standard", true), ("stripe", true)] {
-        let feed = configure(None, json!({ "signature": scheme, "secret": "whsec_YQ==" })).unwrap();
-        assert_eq!(Webhook.needs_level_3(&feed.config).is_some(), is_new, "{scheme}");
     }
 }
 

@@ -58,7 +58,7 @@ fn macros_are_stored_as_patterns_and_read_as_written() {
         ("@hourly", "2030-01-01T01:00 2030-01-01T02:00"),
     ] {
         let feed = create("alarm", json!({ "cron": name, "limitCronFields": true }));
-        assert_eq!((Alarms.needs_level_3(&feed.config), &created(&feed)["warnings"]), (None, &Value::Null));
+        assert_eq!(created(&feed)["warnings"], Value::Null);
         // All that an older node reads.
         let stored = feed.config["timing"]["kind"]["cron"]["pattern"].as_str().unwrap();
         assert!(!stored.contains('@'));
@@ -108,7 +108,6 @@ fn the_dialect_stays_until_an_update_names_another() {
         (&again, "2030-02-02", Some("openwhisk")),
     ] {
         assert_eq!((first_ticks(feed, 1), read(feed)["cronDialect"].as_str()), (times(first), dialect));
-        assert_eq!(Alarms.needs_level_3(&feed.config).is_some(), dialect == Some("standard"));
         assert_eq!(created(feed).get("warnings").is_some(), dialect.is_none());
     }
     assert!(update(&december, json!({ "cronDialect": "openwhisk" })).is_err());
