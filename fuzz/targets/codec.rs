@@ -11,7 +11,6 @@ use protocol::{
     entity::Entity,
     envelope::Envelope,
     identity::{NamespaceLimits, Subject},
-    level::FeatureLevel,
     peer::{
         invoke::{RanHere, RunHere, RunStep},
         leader::ProposeOps,
@@ -48,7 +47,7 @@ fn stored_work(bytes: &[u8]) {
         assert_eq!(StoredWork::decode(&work.encode()).ok(), Some(work));
     }
     if let Ok(envelope) = Envelope::decode(bytes) {
-        assert_eq!(Envelope::decode(&envelope.clone().encode(FeatureLevel::NEWEST)).ok(), Some(envelope));
+        assert_eq!(Envelope::decode(&envelope.clone().encode()).ok(), Some(envelope));
     }
 }
 

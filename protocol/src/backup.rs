@@ -26,7 +26,7 @@ use crate::{
     peer::{blobs::StoreBlobPart, frame::MAX_MESSAGE},
 };
 
-const FIRST_VERSION: u32 = FeatureLevel::V1.0;
+const FIRST_VERSION: u32 = FeatureLevel::FIRST.0;
 const NEWEST_VERSION: u32 = FeatureLevel::NEWEST.0;
 const MAGIC: &[u8; 12] = b"whisp-backup";
 /// Size of the header of each part, in bytes.
@@ -93,11 +93,6 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins the backup of a cluster at feature level 1. Returns the writer and the first bytes.
-    pub fn begin(about: &About) -> (Self, Vec<u8>) {
-        Self::begin_at(FeatureLevel::V1, about)
-    }
-
     /// Begins the backup of a cluster at `level`. Binaries below that level refuse it.
     pub fn begin_at(level: FeatureLevel, about: &About) -> (Self, Vec<u8>) {
         let mut writer = Self { sum: crc32fast::Hasher::new(), level };
@@ -155,7 +150,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// [`BackupError`], for example if the input is not a backup or has a newer version.
     pub fn open(from: R) -> Result<(About, Self), BackupError> {
-        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::V1 };
+        let mut reader = Self { from, sum: crc32fast::Hasher::new(), bytes: 0, level: FeatureLevel::FIRST };
         let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
         match reader.fill(&mut magic) {
             Err(BackupError::CutOff(_)) => return Err(BackupError::Foreign),
@@ -253,7 +248,7 @@ mod tests {
     }
 
     fn written(parts: &[Part]) -> Vec<u8> {
-        let (mut writer, mut bytes) = Writer::begin(&About { taken_ms: 6, data_key: [9; 32] });
+        let (mut writer, mut bytes) = Writer::begin_at(FeatureLevel::FIRST, &About { taken_ms: 6, data_key: [9; 32] });
         parts.iter().for_each(|part| bytes.extend(writer.part(part)));
         bytes
     }

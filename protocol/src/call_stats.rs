@@ -23,13 +23,11 @@ use crate::{
     Activation, ActivationStatus, EntityName, SessionId,
     entity::SemVer,
     incident::window::DirectCalls,
-    level::FeatureLevel,
     rule_log,
     task::annotation::{SKIPPED, TASK},
     usage::BatchId,
 };
 
-pub const LEVEL: FeatureLevel = FeatureLevel::V6;
 /// A namespace has this many rows in a period, and as many totals. Further functions count as [`OTHER`].
 pub const MAX_SERIES: u64 = 5000;
 /// In a full table of totals, a new function may replace one that has had no call for this long.

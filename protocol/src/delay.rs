@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activation, ActivationId, EntityName, level::FeatureLevel, usage::DAY_MS};
+use crate::{Activation, ActivationId, EntityName, usage::DAY_MS};
 
-pub const LEVEL: FeatureLevel = FeatureLevel::V7;
 /// A leap year.
 pub const MAX_DELAY_MS: u64 = 366 * DAY_MS;
 

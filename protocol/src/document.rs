@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     Revision, codec,
     command::{Condition, MetaKey, MetaOp},
-    level::FeatureLevel,
 };
 
 /// A table of documents. The numbers are stored, so none is ever reused.
@@ -75,32 +74,6 @@ impl Table {
     pub const DEPLOYMENT_LOCKS: Self = Self(40);
     /// The last deployment of each project. Keys begin with `{namespace}/`.
     pub const LAST_DEPLOYMENTS: Self = Self(41);
-
-    pub(crate) const fn required_level(self) -> FeatureLevel {
-        match self {
-            Self::DELETED_USERS
-            | Self::APP_HOSTS
-            | Self::SECRETS
-            | Self::ROLE_KEYS
-            | Self::KEY_USES
-            | Self::QUOTAS
-            | Self::AUDIT
-            | Self::BACKUPS => FeatureLevel::V3,
-            Self::APP_ROLLOUTS
-            | Self::APP_SCALES
-            | Self::APP_SCHEDULES
-            | Self::APP_INGRESS
-            | Self::ACME_RATE_LIMITS => FeatureLevel::V4,
-            Self::UPLOADS
-            | Self::NOTIFICATION_TARGETS
-            | Self::VERSION_HOLDS
-            | Self::APP_SCHEDULE_SETS
-            | Self::APP_INCARNATIONS => FeatureLevel::V5,
-            Self::PURGES => FeatureLevel::V7,
-            Self::DEPLOYMENT_LOCKS | Self::LAST_DEPLOYMENTS => FeatureLevel::V8,
-            _ => FeatureLevel::V2,
-        }
-    }
 }
 
 /// The type of a table's values. It is stored through [`codec`], so it must not need a self-describing format.

@@ -16,7 +16,6 @@ use crate::{
     codec::{self, DecodeError},
     command::AcceptedWork,
     flow::Flow,
-    level::FeatureLevel,
     map::{ItemTerms, SharedParameters},
     ordering::OrderingTerms,
     retry::RetryTerms,
@@ -123,18 +122,9 @@ pub enum Guarded<T> {
 }
 
 impl Envelope {
-    /// The bytes for a cluster at `level`.
-    ///
-    /// Work that no older format can hold gets an envelope at any level. It was read from one, so `level` is stale.
-    pub fn encode(mut self, level: FeatureLevel) -> Vec<u8> {
+    pub fn encode(mut self) -> Vec<u8> {
         if self == Self::default() {
             return Vec::new();
-        }
-        if level < FeatureLevel::V3
-            && self.ordering.is_none()
-            && let Some(bytes) = legacy::encode(&self)
-        {
-            return bytes;
         }
         let versioned = match self.ordering.take() {
             Some(ordering) => Versioned::Ordered(ordering, self),

@@ -162,14 +162,6 @@ impl IncidentKind {
         Self::MinWarm,
     ];
 
-    pub fn required_level(self) -> FeatureLevel {
-        match self {
-            Self::MinWarm => FeatureLevel::V7,
-            Self::Rule | Self::Calls => FeatureLevel::V6,
-            _ => FeatureLevel::V5,
-        }
-    }
-
     /// Whether the subject is an action, and the message a part of its result.
     pub fn is_about_activations(self) -> bool {
         matches!(self, Self::Work | Self::Calls)

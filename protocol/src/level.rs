@@ -10,9 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
+    document::Table,
     entity::Collection,
     feed::FeedOp,
+    incident::IncidentKind,
     kv::Effect,
+    map::MapChange,
     retry::{RetryOp, RetryTerms},
 };
 
@@ -154,7 +157,7 @@ impl ShardOp {
             Self::Cancel(_) => FeatureLevel::V2,
             Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::V6,
             Self::RetireSeries(_) => FeatureLevel::V7,
-            Self::Delay(_) => crate::delay::LEVEL,
+            Self::Delay(_) => FeatureLevel::V7,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),
             Self::Kv(write) if write.changes.iter().any(|it| matches!(it.effect, Effect::Replace { .. })) => {
@@ -162,6 +165,59 @@ impl ShardOp {
             }
             Self::Purge(_) | Self::Kv(_) => FeatureLevel::V3,
             Self::Fire(_) | Self::AcceptStep(_) | Self::Advance(_) => FeatureLevel::V2,
+        }
+    }
+}
+
+impl Table {
+    pub(crate) const fn required_level(self) -> FeatureLevel {
+        match self {
+            Self::DELETED_USERS
+            | Self::APP_HOSTS
+            | Self::SECRETS
+            | Self::ROLE_KEYS
+            | Self::KEY_USES
+            | Self::QUOTAS
+            | Self::AUDIT
+            | Self::BACKUPS => FeatureLevel::V3,
+            Self::APP_ROLLOUTS
+            | Self::APP_SCALES
+            | Self::APP_SCHEDULES
+            | Self::APP_INGRESS
+            | Self::ACME_RATE_LIMITS => FeatureLevel::V4,
+            Self::UPLOADS
+            | Self::NOTIFICATION_TARGETS
+            | Self::VERSION_HOLDS
+            | Self::APP_SCHEDULE_SETS
+            | Self::APP_INCARNATIONS => FeatureLevel::V5,
+            Self::PURGES => FeatureLevel::V7,
+            Self::DEPLOYMENT_LOCKS | Self::LAST_DEPLOYMENTS => FeatureLevel::V8,
+            _ => FeatureLevel::V2,
+        }
+    }
+}
+
+impl IncidentKind {
+    pub fn required_level(self) -> FeatureLevel {
+        match self {
+            Self::MinWarm => FeatureLevel::V7,
+            Self::Rule | Self::Calls => FeatureLevel::V6,
+            _ => FeatureLevel::V5,
+        }
+    }
+}
+
+impl MapChange {
+    pub const fn required_level(&self) -> FeatureLevel {
+        match self {
+            Self::Create { .. }
+            | Self::Append { .. }
+            | Self::Start { .. }
+            | Self::Stop { .. }
+            | Self::Rerun { .. }
+            | Self::Delete
+            | Self::Expire => FeatureLevel::V5,
+            Self::Submit { .. } | Self::Resubmit { .. } | Self::SetLimits(_) => FeatureLevel::V6,
         }
     }
 }

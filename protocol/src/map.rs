@@ -16,7 +16,6 @@ use crate::{
     Activation, ActivationId, EntityName, FullyQualifiedName, RawJson,
     envelope::Work,
     hold::HeldVersion,
-    level::FeatureLevel,
     retry::{RetryPolicy, RetryTerms},
 };
 
@@ -296,21 +295,6 @@ pub fn has_accepted(map: ActivationId, id: ActivationId) -> bool {
 
 fn bits(id: ActivationId) -> u128 {
     u128::from_be_bytes(*id.as_bytes())
-}
-
-impl MapChange {
-    pub const fn required_level(&self) -> FeatureLevel {
-        match self {
-            Self::Create { .. }
-            | Self::Append { .. }
-            | Self::Start { .. }
-            | Self::Stop { .. }
-            | Self::Rerun { .. }
-            | Self::Delete
-            | Self::Expire => FeatureLevel::V5,
-            Self::Submit { .. } | Self::Resubmit { .. } | Self::SetLimits(_) => FeatureLevel::V6,
-        }
-    }
 }
 
 impl MapState {

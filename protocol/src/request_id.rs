@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::{Activation, level::FeatureLevel};
+use crate::Activation;
 
-pub const LEVEL: FeatureLevel = FeatureLevel::V7;
 /// The annotation with the ID, as text.
 pub const ANNOTATION: &str = "requestId";
 /// The annotation of a web call with the `method` of its request, and the `path` that follows the action's URL.

@@ -1,16 +1,14 @@
 //! The log of a trigger's record, which says in one JSON line for each rule what became of the event.
 //!
 //! Statistics, incidents, searches and the client all learn from it that an active rule has dropped an event. `apply`
-//! reads it from [`LEVEL`] on, so a change needs a feature level.
+//! reads it, so a change needs a feature level.
 //!
 //! Source: apache/openwhisk `Triggers.scala`.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activation, ActivationId, ActivationStatus, entity::RuleLink, level::FeatureLevel, messages};
+use crate::{Activation, ActivationId, ActivationStatus, entity::RuleLink, messages};
 
-/// From this level, a shard counts refusals as errors and in incidents.
-pub const LEVEL: FeatureLevel = FeatureLevel::V7;
 /// The annotation with the number of [refusals] in a record, if it has any. Lists read records without their logs.
 pub const REFUSED_RULES: &str = "refusedRules";
 

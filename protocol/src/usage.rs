@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activation, ActivationStatus, EntityName, SessionId, level::FeatureLevel};
+use crate::{Activation, ActivationStatus, EntityName, SessionId};
 
 /// Each activation is billed in whole multiples of this, and for at least one.
 pub const BILLING_UNIT_MS: u64 = 100;
@@ -72,13 +72,12 @@ pub fn usage_of(record: &Activation) -> Option<(UsageKey, Totals)> {
     Some((UsageKey { day, namespace: record.namespace.clone(), action }, totals))
 }
 
-/// [`usage_of`] at `level`. From level 3, an activation that failed before its code ran is counted but not billed.
-pub fn usage_at(level: FeatureLevel, record: &Activation) -> Option<(UsageKey, Totals)> {
+/// [`usage_of`], except that an activation that failed before its code ran is counted but not billed.
+pub fn billed_usage(record: &Activation) -> Option<(UsageKey, Totals)> {
     let (key, totals) = usage_of(record)?;
     // Only a response that came from a container has a size.
     let never_ran = totals.failures > 0 && totals.duration_ms == 0 && record.response.size.is_none();
-    let is_free = never_ran && level >= FeatureLevel::V3;
-    Some((key, if is_free { Totals { billed_ms: 0, billed_mb_ms: 0, ..totals } } else { totals }))
+    Some((key, if never_ran { Totals { billed_ms: 0, billed_mb_ms: 0, ..totals } } else { totals }))
 }
 
 /// Adds the usage of activations whose records are not stored. `apply` counts stored records itself.

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The version of a new database, and the oldest that this build reads.
-pub const FIRST: u32 = FeatureLevel::V1.0;
+pub const FIRST: u32 = FeatureLevel::FIRST.0;
 /// The newest version that this build reads.
 pub const NEWEST: u32 = FeatureLevel::NEWEST.0;
 /// Key in the `default` family.

@@ -18,6 +18,7 @@ mod invoke;
 mod large_payloads;
 mod limits;
 mod metrics;
+mod old_levels;
 mod openapi;
 mod packages;
 mod proxies;

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LEVEL, TimeHistogram, http_status, is_error};
+use super::{TimeHistogram, http_status, is_error};
 use crate::{
     Activation, ActivationStatus,
-    usage::{Totals, usage_at},
+    usage::{Totals, billed_usage},
 };
 
 pub const HTTP_CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
@@ -51,7 +51,7 @@ impl CallCounts {
         if let Some(peak_mb) = number("peakMemory") {
             self.add_memory_sample(peak_mb);
         }
-        if let Some((_, usage)) = usage_at(LEVEL, record) {
+        if let Some((_, usage)) = billed_usage(record) {
             self.add_usage(&usage);
         }
     }

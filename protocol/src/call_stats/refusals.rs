@@ -1,7 +1,6 @@
 //! The counts of refused requests, which share the rows of calls.
 
 use super::CallCounts;
-use crate::level::FeatureLevel;
 
 /// The requests for one web action that got each of [`Self::STATUSES`].
 ///
@@ -11,7 +10,6 @@ use crate::level::FeatureLevel;
 pub struct Refusals(pub [u64; 3]);
 
 impl Refusals {
-    pub const LEVEL: FeatureLevel = FeatureLevel::V7;
     /// Their order is stored.
     pub const STATUSES: [u16; 3] = [413, 429, 503];
 

@@ -10,44 +10,12 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{Envelope, Guarded, Input, Work};
-use crate::{codec::DecodeError, command::AcceptedWork, retry::RetryTerms, work::StoredWork};
-
-/// `None` if these formats cannot hold `envelope`.
-pub(super) fn encode(envelope: &Envelope) -> Option<Vec<u8>> {
-    let work = match &envelope.work {
-        Some(work) => to_stored(work)?.encode(),
-        None => Vec::new(),
-    };
-    Some(match envelope.terms {
-        Some(terms) => terms.attach(&work),
-        None => work,
-    })
-}
+use crate::{codec::DecodeError, retry::RetryTerms, work::StoredWork};
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Envelope, DecodeError> {
     let (terms, work) = RetryTerms::detach(bytes);
     let work = (!work.is_empty()).then(|| StoredWork::decode(work)).transpose()?;
     Ok(Envelope { ordering: None, terms, work: work.map(from_stored) })
-}
-
-fn to_stored(work: &Work) -> Option<StoredWork> {
-    let (arguments, call) = match (&work.input, &work.flow) {
-        (Input::Fire(fire), None) => return Some(StoredWork::Rule { work: work.call(), fire: *fire }),
-        (Input::Own { arguments, init_env: Guarded::Plain(init_env) }, _) => {
-            (arguments, AcceptedWork { init_env: init_env.clone(), ..work.call() })
-        }
-        _ => return None,
-    };
-    Some(match (arguments, &work.flow) {
-        (Guarded::Plain(text), None) => StoredWork::Action(AcceptedWork { arguments: text.clone(), ..call }),
-        (Guarded::Sealed(sealed), None) => {
-            StoredWork::Action(AcceptedWork { arguments: format!("\"{}\"", STANDARD.encode(sealed)), ..call })
-        }
-        (Guarded::Sealed(sealed), Some(flow)) => {
-            StoredWork::Step { work: call, sealed_arguments: sealed.clone(), flow: flow.clone() }
-        }
-        (Guarded::Plain(_), Some(_)) => return None,
-    })
 }
 
 fn from_stored(stored: StoredWork) -> Work {

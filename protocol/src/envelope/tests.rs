@@ -53,8 +53,7 @@ fn level_2_gets_its_released_bytes_and_every_level_reads_back_the_same() {
             (Envelope { ordering: None, terms: Some(TERMS), work: None }, TERMS.attach(&[])),
             (Envelope::default(), Vec::new()),
         ] {
-            assert_eq!(envelope.clone().encode(FeatureLevel::V2), released);
-            for bytes in [released, envelope.clone().encode(FeatureLevel::V3)] {
+            for bytes in [released, envelope.clone().encode()] {
                 assert_eq!(Envelope::decode(&bytes).unwrap(), envelope);
                 assert_eq!(RetryTerms::of(&bytes), envelope.terms);
             }
@@ -63,7 +62,7 @@ fn level_2_gets_its_released_bytes_and_every_level_reads_back_the_same() {
 }
 
 #[test]
-fn an_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
+fn an_envelope_has_its_frozen_bytes() {
     let input = Input::Own { arguments: Guarded::Plain("{}".into()), init_env: Guarded::Sealed(vec![9]) };
     let envelope = Envelope { ordering: None, terms: Some(TERMS), work: Some(Work::new(&call(""), input, None)) };
     let fields = [
@@ -78,16 +77,14 @@ fn an_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
         "00000000 00000000 02000000000000007b7d 01000000 010000000000000009",
         "00",
     ];
-    for level in [FeatureLevel::V3, FeatureLevel::V2] {
-        assert_eq!(hex::encode(envelope.clone().encode(level)), fields.concat().replace(' ', ""));
-    }
+    assert_eq!(hex::encode(envelope.clone().encode()), fields.concat().replace(' ', ""));
 }
 
 #[test]
-fn an_ordered_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
+fn an_ordered_envelope_has_its_frozen_bytes() {
     let work = Work::new(&call(""), Input::Fire(ID), None);
     let unordered = Envelope { ordering: None, terms: Some(TERMS), work: Some(work) };
-    let unordered_bytes = unordered.clone().encode(FeatureLevel::V4);
+    let unordered_bytes = unordered.clone().encode();
     assert_eq!(ordering(&unordered_bytes), None);
 
     let terms = OrderingTerms { action: call("").action, keys: OrderingKeys::in_group("t", &["1"]), limit: 9 };
@@ -98,13 +95,11 @@ fn an_ordered_envelope_has_its_frozen_bytes_even_at_a_stale_level() {
         "0100000000000000 0300000000000000742f31 01 010000000000000074 09000000",
         &hex::encode(&unordered_bytes[6..]),
     ];
-    for level in [FeatureLevel::V4, FeatureLevel::V2] {
-        let bytes = envelope.clone().encode(level);
-        assert_eq!(hex::encode(&bytes), fields.concat().replace(' ', ""));
-        assert_eq!(Envelope::decode(&bytes).unwrap(), envelope);
-        assert_eq!(ordering(&bytes), envelope.ordering);
-        assert_eq!(RetryTerms::of(&bytes), envelope.terms);
-    }
+    let bytes = envelope.clone().encode();
+    assert_eq!(hex::encode(&bytes), fields.concat().replace(' ', ""));
+    assert_eq!(Envelope::decode(&bytes).unwrap(), envelope);
+    assert_eq!(ordering(&bytes), envelope.ordering);
+    assert_eq!(RetryTerms::of(&bytes), envelope.terms);
 }
 
 #[test]
@@ -116,7 +111,7 @@ fn a_task_has_its_frozen_bytes() {
 
 #[test]
 fn an_unknown_version_is_an_error() {
-    let mut bytes = Envelope { ordering: None, terms: Some(TERMS), work: None }.encode(FeatureLevel::V3);
+    let mut bytes = Envelope { ordering: None, terms: Some(TERMS), work: None }.encode();
     bytes[2] = 2;
     assert!(Envelope::decode(&bytes).is_err());
 }

@@ -4,13 +4,11 @@ use std::ops::ControlFlow;
 
 use protocol::{
     EntityName,
-    call_stats::{
-        CallAnswer, CallCounts, CallQuery, CallSummary, Callee, LEVEL, OTHER, Period, SummaryPage, SummaryQuery,
-    },
+    call_stats::{CallAnswer, CallCounts, CallQuery, CallSummary, Callee, OTHER, Period, SummaryPage, SummaryQuery},
 };
 
 use crate::{
-    apply::{self, ReadState, activations::level, after_prefix, has_prefix, scan_prefix},
+    apply::{self, ReadState, activations::rules, after_prefix, has_prefix, scan_prefix},
     error::StoreError,
     key_spaces::{CallRows, CalleeTotals, CountedSince, KeySpace, callee_totals_prefix, period_prefix},
 };
@@ -55,7 +53,7 @@ fn summary(
         let others = period_prefix(CallRows::NUMBER, period, &[namespace.as_str(), OTHER]);
         summary.has_overflowed |= has_prefix(state, &others)?;
     }
-    let counted_since_ms = match level(state)? >= LEVEL {
+    let counted_since_ms = match rules(state)?.counts_calls {
         true => apply::get::<CountedSince>(state, &())?.unwrap_or(0),
         false => u64::MAX,
     };

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use protocol::{
     Activation, EntityName,
-    call_stats::{AddCalls, CallCounts, CallKey, LEVEL, MAX_SERIES, Resolution},
+    call_stats::{AddCalls, CallCounts, CallKey, MAX_SERIES, Resolution},
     command::ShardReply,
     level::FeatureLevel,
 };
 
-use super::{call_windows, idle_series, level, usage};
+use super::{call_windows, idle_series, rules, usage};
 use crate::{
     apply::{self, State, after_prefix, has_prefix, scan_prefix},
     error::StoreError,
@@ -17,11 +17,12 @@ use crate::{
         CallRowCounts, CallRows, CalleeCounts, CalleeTotals, CountedSince, DAYS, KeySpace, Usage, callee_totals_prefix,
         period_prefix,
     },
+    legacy::Rules,
 };
 
 /// Notes when the counts begin, if the shard is about to reach their level and has had calls.
 pub fn begin(state: &mut impl State, now_ms: u64, new_level: FeatureLevel) -> Result<(), StoreError> {
-    let begins = new_level >= LEVEL && level(state)? < LEVEL;
+    let begins = Rules::at(new_level).counts_calls && !rules(state)?.counts_calls;
     if begins && (has_prefix(state, &[Usage::NUMBER])? || has_prefix(state, &[DAYS])?) {
         apply::put::<CountedSince>(state, &(), &now_ms);
     }
@@ -43,7 +44,7 @@ pub fn add(state: &mut impl State, now_ms: u64, add: &AddCalls) -> Result<ShardR
 /// Counts work that the shard ends itself, because it was lost or cancelled. Nodes count all other calls.
 pub fn count(state: &mut impl State, record: &Activation) -> Result<(), StoreError> {
     let Some(key) = CallKey::of(record) else { return Ok(()) };
-    if level(state)? < LEVEL {
+    if !rules(state)?.counts_calls {
         return Ok(());
     }
     let mut counts = CallCounts::default();

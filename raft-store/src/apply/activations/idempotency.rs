@@ -7,7 +7,7 @@ use protocol::{
     command::ShardReply,
     idempotency::{Binding, KeyClaim, KeyDigest, KeyRefusal, Keyed},
 };
-use protocol::{dropped_output, entity::Parameters, level::FeatureLevel, retry::annotation::NEXT_ATTEMPT};
+use protocol::{dropped_output, entity::Parameters, retry::annotation::NEXT_ATTEMPT};
 
 use super::{Batch, accepted};
 use crate::{
@@ -72,7 +72,7 @@ pub fn keep_result(state: &mut impl State, record: &Arc<Activation>) -> Result<(
 /// Keeps the outcome of a record that is being deleted, so that a repeat with its key does not wait for a result.
 pub fn keep_deleted(state: &mut impl State, summary: &Activation) -> Result<(), StoreError> {
     let id = summary.activation_id;
-    if super::level(state)? >= FeatureLevel::V7 && state.get(&KeyedResults::key(&id))?.is_some() {
+    if super::rules(state)?.keeps_keyed_results && state.get(&KeyedResults::key(&id))?.is_some() {
         let mut record = Activation { annotations: Parameters::default(), ..summary.clone() };
         if let Some(next) = summary.annotations.get(NEXT_ATTEMPT) {
             record.annotations.set(NEXT_ATTEMPT, next.clone());

@@ -6,10 +6,9 @@ use protocol::{
     EntityName,
     call_stats::{Callee, IDLE_SERIES_MS, MAX_SERIES, MINUTE_MS, OTHER, RetireSeries},
     command::ShardReply,
-    level::FeatureLevel,
 };
 
-use super::{level, retries};
+use super::{retries, rules};
 use crate::{
     apply::{self, State, scan_prefix},
     error::StoreError,
@@ -23,7 +22,7 @@ const MAX_REMOVED: usize = 100;
 pub fn make_room(state: &mut impl State, now_ms: u64, key: &(EntityName, Callee)) -> Result<(), StoreError> {
     let namespace = &key.0;
     if apply::get::<CalleeCounts>(state, namespace)? < Some(MAX_SERIES)
-        || level(state)? < FeatureLevel::V7
+        || !rules(state)?.replaces_idle_series
         || apply::get::<FirstIdleTimes>(state, namespace)? > Some(now_ms)
         || apply::get::<CalleeTotals>(state, key)?.is_some()
     {

@@ -11,9 +11,7 @@ use protocol::{
         Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep, MAX_INCIDENTS, MAX_NOTICES, Notice,
         NoticePage, OVERFLOW, error_text,
     },
-    level::FeatureLevel,
     retry::annotation::WITHDRAWN,
-    rule_log,
     task::{
         Task,
         annotation::{ATTENDED, SKIPPED},
@@ -21,8 +19,9 @@ use protocol::{
 };
 
 use super::{
-    Batch, level,
+    Batch,
     maps::{self, ItemEnd},
+    rules,
 };
 use crate::{
     apply::{self, ReadState, State, after_prefix, has_prefix, scan_prefix},
@@ -35,7 +34,9 @@ const MAX_PAGE: u64 = 50;
 
 pub fn apply(state: &mut impl State, now_ms: u64, op: &IncidentOp) -> Result<ShardReply, StoreError> {
     match op {
-        IncidentOp::Observe { key, finding } if key.kind == IncidentKind::Rule && level(state)? >= rule_log::LEVEL => {
+        IncidentOp::Observe { key, finding }
+            if key.kind == IncidentKind::Rule && rules(state)?.reports_refused_events =>
+        {
             if finding.is_failure() || apply::get::<Incidents>(state, key)?.is_some() {
                 update(state, key, |incident| incident.observe_rule_check(finding, now_ms))?;
             }
@@ -76,13 +77,13 @@ impl FinalOutcome<'_> {
         let Self { record, enclosing, is_stored } = self;
         let (status, work) = (record.response.status, enclosing.last().unwrap_or(record));
         let has_succeeded = status == ActivationStatus::Success;
-        if level(state)? < FeatureLevel::V5 || has_succeeded && !has_any(state, &work.namespace)? {
+        if !rules(state)?.opens_incidents || has_succeeded && !has_any(state, &work.namespace)? {
             return Ok(());
         }
         let task = Task::of(work);
         // A flow that refuses an event for a final parameter is withdrawn only to prevent its retries. Other withdrawn
         // work has an internal error, and was never acknowledged.
-        let is_refused = status == ActivationStatus::ApplicationError && level(state)? >= rule_log::LEVEL;
+        let is_refused = status == ActivationStatus::ApplicationError && rules(state)?.reports_refused_events;
         let has = |mark: &str| record.annotations.get(mark).is_some();
         let is_dropped = has(SKIPPED) || has(WITHDRAWN) && !is_refused;
         // A failed release command is its rollout's incident.
@@ -91,7 +92,7 @@ impl FinalOutcome<'_> {
         }
         // The user of a task has seen its failure. A web call that outlasted its request counts in the rate of failures.
         let is_reported = record.annotations.get(ATTENDED).is_some() || work.annotations.get(HTTP_STATUS).is_some();
-        if is_reported && level(state)? >= FeatureLevel::V6 {
+        if is_reported && rules(state)?.skips_reported_failures {
             return Ok(());
         }
         let finding = if has_succeeded {

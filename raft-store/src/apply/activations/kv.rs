@@ -12,7 +12,6 @@ use protocol::{
         watch::{Event, MAX_DEPTH, Operation},
         writer::NumberedWrite,
     },
-    level::FeatureLevel,
 };
 
 use super::{Batch, watches::Watches};
@@ -31,7 +30,7 @@ const MAX_SHORT_VALUE: usize = 512;
 pub fn apply(state: &mut impl State, now_ms: u64, write: &Write, batch: &mut Batch) -> Result<Outcome, StoreError> {
     let namespace = &write.namespace;
     let numbered: Option<NumberedWrite<'_>> = match NumberedWrite::of(write) {
-        Some(numbered) if super::level(state)? >= FeatureLevel::V4 => Some(numbered),
+        Some(numbered) if super::rules(state)?.follows_writers => Some(numbered),
         _ => None,
     };
     let before = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();

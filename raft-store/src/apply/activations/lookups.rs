@@ -8,20 +8,21 @@ use protocol::{
     retry::{earlier_random_bits, is_later_attempt, random_bits},
 };
 
-use super::{level, retries};
+use super::{retries, rules};
 use crate::{
     apply::{self, ReadState, State, scan_prefix},
     error::StoreError,
     key_spaces::{CurrentAttempts, CurrentSteps, FirstAttempts, KeySpace, Parent, Parents},
+    legacy::Rules,
 };
 
 pub fn exist(state: &impl ReadState) -> Result<bool, StoreError> {
-    Ok(level(state)? >= FeatureLevel::V7)
+    Ok(rules(state)?.has_indexes)
 }
 
 /// Indexes the unfinished work, if the shard is about to reach level 7.
 pub(super) fn begin(state: &mut impl State, new_level: FeatureLevel) -> Result<(), StoreError> {
-    if new_level < FeatureLevel::V7 || exist(state)? {
+    if !Rules::at(new_level).has_indexes || exist(state)? {
         return Ok(());
     }
     let mut steps: Vec<(ActivationId, ActivationId)> = Vec::new();

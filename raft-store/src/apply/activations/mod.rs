@@ -56,6 +56,7 @@ use crate::{
     apply,
     error::StoreError,
     key_spaces::{Ended, Fences, Forgotten, KeySpace, Level, Records, UnfinishedSpace, UnfinishedValue},
+    legacy::Rules,
     mistakes::{Mistake, makes},
 };
 
@@ -197,7 +198,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
         return Ok(ShardReply::SessionFenced);
     }
     let required = op.required_level();
-    if required > FeatureLevel::V1 && required > level(state)? {
+    if required > FeatureLevel::FIRST && required > level(state)? {
         if !matches!(op, ShardOp::RaiseLevel(_)) {
             return Ok(ShardReply::LevelTooLow);
         }
@@ -266,12 +267,16 @@ fn apply_checked(
 /// The cause of the failure in `record`. Replicas of an earlier release ignore it, so it is kept only from level 6.
 fn error_cause(state: &impl State, record: &protocol::Activation) -> Result<Option<String>, StoreError> {
     let Some(cause) = protocol::error_cause::of(record) else { return Ok(None) };
-    Ok((level(state)? >= FeatureLevel::V6).then_some(cause))
+    Ok(rules(state)?.keeps_causes.then_some(cause))
 }
 
 /// The shard's feature level.
 pub(crate) fn level(state: &impl ReadState) -> Result<FeatureLevel, StoreError> {
-    Ok(apply::get::<Level>(state, &())?.unwrap_or(FeatureLevel::V1))
+    Ok(apply::get::<Level>(state, &())?.unwrap_or(FeatureLevel::FIRST))
+}
+
+pub(crate) fn rules(state: &impl ReadState) -> Result<Rules, StoreError> {
+    level(state).map(Rules::at)
 }
 
 /// The session on whose behalf an op acts. The ops of a fenced session are rejected.

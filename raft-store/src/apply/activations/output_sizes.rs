@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, ActivationId, dropped_output::result_len, level::FeatureLevel};
+use protocol::{Activation, ActivationId, dropped_output::result_len};
 
-use super::{level, retries};
+use super::{retries, rules};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -17,7 +17,7 @@ pub fn lines_len(lines: &[String]) -> usize {
 
 /// Counts `lines` that are stored ahead of their record.
 pub fn add_part(state: &mut impl State, id: ActivationId, lines: &[String]) -> Result<(), StoreError> {
-    if level(state)? >= FeatureLevel::V7 {
+    if rules(state)?.counts_sizes {
         add_to_record(state, id, lines_len(lines))?;
     }
     Ok(())

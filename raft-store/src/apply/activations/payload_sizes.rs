@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use protocol::{Activation, ActivationId, level::FeatureLevel};
+use protocol::{Activation, ActivationId};
 
-use super::{level, payloads::SMALL_PAYLOAD, retries};
+use super::{payloads::SMALL_PAYLOAD, retries, rules};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -13,7 +13,7 @@ use crate::{
 
 /// Counts a payload of `bytes` that is stored under `id`, for the namespace and the name of `record`.
 pub fn add(state: &mut impl State, id: &ActivationId, record: &Activation, bytes: usize) -> Result<(), StoreError> {
-    if bytes <= SMALL_PAYLOAD || level(state)? < FeatureLevel::V7 {
+    if bytes <= SMALL_PAYLOAD || !rules(state)?.counts_sizes {
         return Ok(());
     }
     let key = (record.namespace.clone(), Arc::clone(&record.filter_name));

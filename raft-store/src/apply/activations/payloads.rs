@@ -3,7 +3,7 @@
 //! From level 6, a small payload shares its value in [`Work`] with that record. A large one does not, because lists read
 //! only the records.
 
-use protocol::{Activation, ActivationId, codec, level::FeatureLevel};
+use protocol::{Activation, ActivationId, codec};
 use serde::Serialize;
 
 use super::payload_sizes;
@@ -25,7 +25,7 @@ struct WorkOf<'a> {
 
 /// Stores both under `id`, which must have none.
 pub fn store(state: &mut impl State, id: &ActivationId, work: &[u8], if_lost: &Activation) -> Result<(), StoreError> {
-    if work.len() <= SMALL_PAYLOAD && super::level(state)? >= FeatureLevel::V6 {
+    if work.len() <= SMALL_PAYLOAD && super::rules(state)?.is_compact {
         state.put(Work::key(id), codec::encode_compact(&(WorkOf { work }, if_lost)));
     } else {
         apply::put_as::<Work>(state, id, &WorkOf { work });

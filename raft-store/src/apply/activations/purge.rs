@@ -60,7 +60,7 @@ fn delete_record(
     let by_start = (day, namespace.clone(), start_ms, id);
     let Some(summary) = find_summary(state, &by_start)? else { return Ok(()) };
     buckets::remove::<ByStart>(state, |start_ms, id| (day, namespace.clone(), start_ms, id), start_ms, id)?;
-    for name in records::index_names(&summary, super::level(state)?) {
+    for name in records::index_names(&summary, super::rules(state)?) {
         let by_name = |start_ms, id| (day, namespace.clone(), name.clone(), start_ms, id);
         buckets::remove::<ByName>(state, by_name, start_ms, id)?;
     }

@@ -9,18 +9,18 @@ use protocol::{
     command::{Finish, ShardReply},
     dropped_output,
     entity::{Parameters, SemVer},
-    level::FeatureLevel,
     request_id,
 };
 use serde::Serialize;
 
-use super::{Batch, ShardChange, accepted, buckets, call_stats, level, maps, output_sizes, steps, tasks, usage};
+use super::{Batch, ShardChange, accepted, buckets, call_stats, maps, output_sizes, rules, steps, tasks, usage};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
     key_spaces::{
         ByName, ByStart, CountByHour, CountByName, Ended, KeySpace, LogParts, RecordValue, Records, UnfinishedSpace,
     },
+    legacy::Rules,
 };
 
 pub const HOUR_MS: u64 = 3_600_000;
@@ -98,26 +98,26 @@ pub fn store(
     let (namespace, name, start_ms) = (record.namespace.clone(), record.filter_name.clone(), record.start_ms);
     let hour = hour_of(start_ms);
 
-    let level = level(state)?;
-    usage::count(state, level, &record)?;
+    let rules = rules(state)?;
+    usage::count(state, rules, &record)?;
     if session.is_none() {
         call_stats::count(state, &record)?;
     }
-    if level >= FeatureLevel::V7 && dropped_output::has_excess_result(&record) && !maps::is_reducer(state, &record)? {
+    if rules.counts_sizes && dropped_output::has_excess_result(&record) && !maps::is_reducer(state, &record)? {
         dropped_output::drop_result(Arc::make_mut(&mut record));
     }
-    let is_short = level >= FeatureLevel::V3 && has_short_output(&record);
-    if level >= FeatureLevel::V7 && (!is_short || log_parts > 0) {
+    let is_short = rules.stores_short_records_once && has_short_output(&record);
+    if rules.counts_sizes && (!is_short || log_parts > 0) {
         output_sizes::add(state, &record)?;
     }
-    let is_compact = level >= FeatureLevel::V6;
+    let is_compact = rules.is_compact;
     let by_start = |start_ms, id| (day, namespace.clone(), start_ms, id);
     if !is_short {
         apply::put_as::<ByStart>(state, &by_start(start_ms, id), &Summary::of(&record));
     } else if !(is_compact && buckets::add::<ByStart>(state, by_start, start_ms, id)?) {
         apply::put_as::<ByStart>(state, &by_start(start_ms, id), &());
     }
-    for name in index_names(&record, level) {
+    for name in index_names(&record, rules) {
         let by_name = |start_ms, id| (day, namespace.clone(), name.clone(), start_ms, id);
         if !(is_short && is_compact && buckets::add::<ByName>(state, by_name, start_ms, id)?) {
             apply::put::<ByName>(state, &by_name(start_ms, id), &());
@@ -132,8 +132,8 @@ pub fn store(
 }
 
 /// The names under which [`ByName`] lists `record` in a shard of `level`.
-pub fn index_names(record: &Activation, level: FeatureLevel) -> impl Iterator<Item = Arc<str>> {
-    let of_request = request_id::filter_name_of(record).filter(|_| level >= request_id::LEVEL);
+pub(crate) fn index_names(record: &Activation, rules: Rules) -> impl Iterator<Item = Arc<str>> {
+    let of_request = request_id::filter_name_of(record).filter(|_| rules.has_indexes);
     once(Arc::clone(&record.filter_name)).chain(tasks::filter_names(record)).chain(of_request)
 }
 

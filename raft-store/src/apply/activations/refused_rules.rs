@@ -4,10 +4,10 @@
 use protocol::{
     command::Finish,
     incident::{Finding, Incident, IncidentKey, IncidentKind},
-    rule_log::{self, LEVEL},
+    rule_log,
 };
 
-use super::{call_stats, incidents, level};
+use super::{call_stats, incidents, rules};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -19,7 +19,7 @@ use crate::{
 pub fn report(state: &mut impl State, now_ms: u64, trigger: &Finish) -> Result<(), StoreError> {
     let record = &trigger.record;
     let errors = protocol::call_stats::refused_rules(record);
-    if errors.is_none() && !incidents::has_any(state, &record.namespace)? || level(state)? < LEVEL {
+    if errors.is_none() && !incidents::has_any(state, &record.namespace)? || !rules(state)?.reports_refused_events {
         return Ok(());
     }
     if let Some((minute, counts)) = errors {

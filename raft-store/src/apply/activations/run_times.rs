@@ -1,9 +1,9 @@
 //! How long accepted work has run when the shard ends it, because its node was lost or did not confirm a cancellation.
 
-use protocol::{Activation, ActivationId, SessionId, codec, level::FeatureLevel};
+use protocol::{Activation, ActivationId, SessionId, codec};
 use serde::Deserialize;
 
-use super::level;
+use super::rules;
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -12,7 +12,7 @@ use crate::{
 
 /// Records that the start of `id` was granted to `holder` at `now_ms`.
 pub fn start(state: &mut impl State, holder: SessionId, id: ActivationId, now_ms: u64) -> Result<(), StoreError> {
-    if level(state)? >= FeatureLevel::V3 {
+    if rules(state)?.keeps_start_times {
         apply::put_as::<Holders>(state, &(holder, id), &now_ms);
     }
     Ok(())
@@ -32,7 +32,7 @@ pub fn until(
         timeout: u64,
     }
 
-    if level(state)? < FeatureLevel::V3 {
+    if !rules(state)?.keeps_start_times {
         let duration_ms = Some(now_ms.saturating_sub(if_lost.start_ms));
         return Ok(Activation { end_ms: Some(now_ms), duration_ms, ..if_lost });
     }

@@ -4,12 +4,11 @@
 use protocol::{
     Activation, ActivationId, FullyQualifiedName,
     command::ShardReply,
-    level::FeatureLevel,
     ordering::{OrderingKeys, OrderingRefusal, OrderingRefusalReason, OrderingTerms, key_limit},
     task::{self, Task, annotation},
 };
 
-use super::{accepted, level, ordering, payloads, tasks};
+use super::{accepted, ordering, payloads, rules, tasks};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -36,7 +35,7 @@ impl<'a> Schedule<'a> {
 
     /// The schedule whose runs the redrive of `record` must wait for, if any.
     pub fn of_redrive(state: &impl ReadState, record: &'a Activation) -> Result<Option<Self>, StoreError> {
-        Ok(if level(state)? >= FeatureLevel::V5 { Self::of(record) } else { None })
+        Ok(if rules(state)?.orders_redriven_runs { Self::of(record) } else { None })
     }
 
     pub fn ordering_terms(&self, backlog_limit: u32) -> Result<OrderingTerms, StoreError> {

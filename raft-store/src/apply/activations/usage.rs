@@ -3,23 +3,23 @@
 use protocol::{
     Activation, NodeId,
     command::ShardReply,
-    level::{Feature, FeatureLevel},
-    usage::{AddUsage, BatchId, DAY_MS, EXTRA_RETENTION_DAYS, Totals, UsageKey, usage_at},
+    usage::{AddUsage, BatchId, DAY_MS, EXTRA_RETENTION_DAYS, Totals, UsageKey, billed_usage, usage_of},
 };
 
 use crate::{
     apply::{self, State},
     error::StoreError,
     key_spaces::{DepartedBatches, Usage, UsageBatches, usage_prefix},
+    legacy::Rules,
 };
 
 /// Counts a record that is being stored.
-pub fn count(state: &mut impl State, level: FeatureLevel, record: &Activation) -> Result<(), StoreError> {
-    // Replicas of the previous release do not count, and all replicas must hold the same state.
-    if level < Feature::Usage.required_level() {
+pub(crate) fn count(state: &mut impl State, rules: Rules, record: &Activation) -> Result<(), StoreError> {
+    if !rules.counts_usage {
         return Ok(());
     }
-    usage_at(level, record).map_or(Ok(()), |(key, totals)| increase(state, &key, &totals))
+    let usage = if rules.bills_only_runs { billed_usage(record) } else { usage_of(record) };
+    usage.map_or(Ok(()), |(key, totals)| increase(state, &key, &totals))
 }
 
 pub fn add(state: &mut impl State, add: &AddUsage) -> Result<ShardReply, StoreError> {

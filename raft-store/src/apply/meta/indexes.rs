@@ -15,6 +15,7 @@ use crate::{
     apply::{self, ReadState, State, scan_prefix},
     error::StoreError,
     key_spaces::{AppList, AuditOrder, KeySpace, ListKey, StoredValue, Values, entities_prefix},
+    legacy::Rules,
 };
 
 /// What the indexes hold for one value.
@@ -49,7 +50,7 @@ pub(super) fn update(
 }
 
 fn has_indexes(level: &[u8]) -> bool {
-    codec::decode::<FeatureLevel>(level).is_ok_and(|level| level >= FeatureLevel::V7)
+    codec::decode::<FeatureLevel>(level).is_ok_and(|level| Rules::at(level).has_indexes)
 }
 
 /// Indexes what earlier levels have stored.

@@ -2,7 +2,7 @@
 
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall, leader::WallClock},
+    peer::{Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;

@@ -110,7 +110,7 @@ impl Backlog {
             // This spares work that starts at once the read of the level, which a cluster needs until it is finalized.
             return Vec::new();
         }
-        envelope.encode(self.context.groups.feature_level())
+        envelope.encode()
     }
 
     fn own_input(&self, job: &Job, action: Option<&ResolvedAction>, arguments: &str) -> Input {

@@ -13,7 +13,7 @@ use protocol::{
     Activation, ShardId,
     command::ShardOp,
     entity::Action,
-    usage::{AddUsage, DAY_MS, Totals, UsageKey, usage_at},
+    usage::{AddUsage, DAY_MS, Totals, UsageKey, billed_usage},
 };
 use tokio::{runtime::Handle, sync::Notify};
 use whisp_base::{background::loops, clock};
@@ -79,7 +79,7 @@ impl Meter {
     }
 
     pub fn add(&self, record: &Activation) {
-        if let Some((key, totals)) = usage_at(self.groups.feature_level(), record)
+        if let Some((key, totals)) = billed_usage(record)
             && !was_ended_by_purge(&self.generations, record)
         {
             self.add_totals(key, &totals);

@@ -8,7 +8,6 @@
 
 use protocol::{
     Activation,
-    level::FeatureLevel,
     map::{
         isolation::{Isolation, NEEDS_ISOLATION},
         map_of,
@@ -20,7 +19,7 @@ use super::MapEditor;
 use crate::{
     apply::{
         self, State,
-        activations::{level, retries::take},
+        activations::{retries::take, rules},
     },
     error::StoreError,
     key_spaces::{Diagnosis, MapDiagnoses, MapItem, MapWindows},
@@ -42,7 +41,7 @@ pub(super) fn note_request(
 ) -> Result<bool, StoreError> {
     let Some(map) = map_of(outermost) else { return Ok(false) };
     let requested = record.annotations.get(NEEDS_ISOLATION).and_then(|value| value.read::<Isolation>().ok());
-    if requested.is_none() || level(state)? < FeatureLevel::V7 {
+    if requested.is_none() || !rules(state)?.isolates_inputs {
         return Ok(false);
     }
     let Some(entry) = apply::get::<MapWindows>(state, &(map, outermost.activation_id))? else { return Ok(false) };

@@ -11,7 +11,7 @@ use super::{MapEditor, diagnosis};
 use crate::{
     apply::{
         self, State,
-        activations::{Batch, error_cause, incidents::FinalOutcome, level, retries::take, usage},
+        activations::{Batch, error_cause, incidents::FinalOutcome, retries::take, rules, usage},
     },
     error::StoreError,
     key_spaces::{MapItem, MapItems, MapWindows, Maps, Parent, Parents},
@@ -127,6 +127,6 @@ fn limit_record(
         }
     }
     finish.store = false;
-    let level = level(state)?;
-    usage::count(state, level, &finish.record)
+    let rules = rules(state)?;
+    usage::count(state, rules, &finish.record)
 }

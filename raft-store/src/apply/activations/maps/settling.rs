@@ -3,7 +3,6 @@
 use protocol::{
     ActivationStatus, error_cause,
     incident::shorten,
-    level::FeatureLevel,
     map::{
         MAX_LOSSES, MapRefusal,
         outcome::{self, InputOutcome, ItemResults, charged_bytes},
@@ -13,7 +12,7 @@ use protocol::{
 
 use super::{MapEditor, items::ItemEnd};
 use crate::{
-    apply::{self, State, activations::level},
+    apply::{self, State, activations::rules},
     error::StoreError,
     key_spaces::{Diagnosis, MapFailures, MapItem, MapOutcomes, WindowItem},
 };
@@ -83,7 +82,7 @@ impl<S: State> MapEditor<'_, S> {
 
     /// Whether the inputs of an `item` that the action has run go into new items instead of getting the `results`.
     fn runs_again(&mut self, item: &MapItem, diagnosis: &Diagnosis, results: &ItemResults) -> Result<bool, StoreError> {
-        if level(&*self.state)? >= FeatureLevel::V7 {
+        if rules(&*self.state)?.isolates_inputs {
             return Ok(self.diagnose(item, diagnosis, results));
         }
         let should_halve = self.should_halve(item, results);

@@ -6,7 +6,6 @@
 use protocol::{
     Activation, ActivationId, RawJson, SessionId,
     envelope::{Envelope, Input, Work},
-    level::FeatureLevel,
     map::{WorkTemplate, outcome::batch_arguments},
 };
 
@@ -111,7 +110,7 @@ impl<S: State> MapEditor<'_, S> {
 
         let envelope = Envelope { ordering: None, terms: template.terms, work: Some(Work { input, ..template.work }) };
         let if_lost = Activation { activation_id: id, start_ms: due_ms, end_ms: Some(due_ms), ..template.if_lost };
-        accepted::store_payload(self.state, &envelope.encode(FeatureLevel::V5), &if_lost)?;
+        accepted::store_payload(self.state, &envelope.encode(), &if_lost)?;
 
         if is_delayed {
             retries::delay(self.state, id, due_ms);

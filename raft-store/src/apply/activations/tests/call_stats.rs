@@ -2,8 +2,8 @@ use std::sync::Arc;
 
 use protocol::{
     call_stats::{
-        AddCalls, CallAnswer, CallCounts, CallKey, CallQuery, CallSummary, LEVEL, MAX_SERIES, OTHER, Resolution,
-        RetireSeries, SummaryQuery,
+        AddCalls, CallAnswer, CallCounts, CallKey, CallQuery, CallSummary, MAX_SERIES, OTHER, Resolution, RetireSeries,
+        SummaryQuery,
     },
     cancel::Cancel,
     codec,
@@ -17,6 +17,8 @@ use crate::{
     key_spaces::{CallRowCounts, CallRows, CalleeCounts, CalleeTotals, CountedSince, KeySpace},
     query::call_stats::answer,
 };
+
+const LEVEL: FeatureLevel = FeatureLevel::V6;
 
 fn call(name: &str, start_ms: u64) -> Activation {
     Activation { filter_name: name.into(), start_ms, ..record(id(1)) }

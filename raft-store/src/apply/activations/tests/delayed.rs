@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use protocol::{
-    delay::{AcceptDelayed, DelayOp, DelayReply, DelayedQuery, DelayedSelection, DelayedSize, LEVEL, MAX_DELAY_MS},
+    delay::{AcceptDelayed, DelayOp, DelayReply, DelayedQuery, DelayedSelection, DelayedSize, MAX_DELAY_MS},
+    level::FeatureLevel,
     usage::DAY_MS,
     waiting::{WaitingQuery, WaitingSelection},
 };
@@ -16,6 +17,8 @@ use crate::{
         waiting::page_within,
     },
 };
+
+const LEVEL: FeatureLevel = FeatureLevel::V7;
 
 const NO_LIMIT: DelayedSize = DelayedSize { count: u64::MAX, bytes: u64::MAX };
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };

@@ -64,7 +64,7 @@ fn new_work(id: ActivationId, ordering: Option<OrderingTerms>, max_retries: Opti
         limit: DeadLetterSize { count: u64::MAX, bytes: u64::MAX },
         when_full: WhenFull::Refuse,
     });
-    let work = Envelope { ordering, terms, work: None }.encode(FeatureLevel::V4);
+    let work = Envelope { ordering, terms, work: None }.encode();
     NewWork { work, if_lost: record(id), started: false }
 }
 

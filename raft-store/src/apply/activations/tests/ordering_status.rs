@@ -5,7 +5,6 @@ use std::sync::Arc;
 use protocol::{
     FullyQualifiedName,
     envelope::Envelope,
-    level::FeatureLevel,
     ordering::{
         OrderingKeys, OrderingTerms,
         status::{KeyQuery, Predecessor},
@@ -24,7 +23,7 @@ fn busy_shard() -> Shard {
     let mut shard = Shard::default();
     for (n, name, rows) in [(1, "a", &["z"][..]), (2, "a", &["y", "z"]), (3, "ab", &["z"]), (4, "a", &["x"])] {
         let ordering = Some(OrderingTerms { action: action(name), keys: OrderingKeys::in_group("t", rows), limit: 9 });
-        let work = Envelope { ordering, terms: None, work: None }.encode(FeatureLevel::V4);
+        let work = Envelope { ordering, terms: None, work: None }.encode();
         let accept = Accept { owner: session(1, 1), work, if_lost: record(id(n)), started: false, backlog_limit: 9 };
         shard.run(&ShardOp::Accept(Arc::new(accept)));
     }

@@ -12,12 +12,14 @@ use protocol::{
     messages,
     purge::PurgeOp,
     retry::annotation::WITHDRAWN,
-    rule_log::{self, LEVEL, RuleLine},
+    rule_log::{self, RuleLine},
     work::{Advance, Fire},
 };
 
 use super::{super::incidents, *};
 use crate::key_spaces::{CalleeTotals, Incidents, Usage};
+
+const LEVEL: FeatureLevel = FeatureLevel::V7;
 
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
 
