@@ -6,7 +6,7 @@ use crate::{
     identity::NamespaceLimits,
     limits::EffectiveLimits,
     names::EntityName,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 
 /// The operator's switch, a `bool` setting of `meta`. While it is true, every rate limit is enforced. Absent means
@@ -92,8 +92,7 @@ impl GetUsage {
 }
 
 impl PeerCall for GetUsage {
-    const ID: u16 = 100;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_USAGE;
     type Answer = Vec<Usage>;
 }
 

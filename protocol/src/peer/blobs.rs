@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall};
+use super::{Call, PeerCall};
 
 /// Maximum bytes of code in one call or response.
 pub const PART: usize = 1 << 20;
@@ -16,8 +16,7 @@ pub struct RenewBlob {
 }
 
 impl PeerCall for RenewBlob {
-    const ID: u16 = 40;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::RENEW_BLOB;
     type Answer = bool;
 }
 
@@ -35,8 +34,7 @@ pub struct StoreBlobPart {
 }
 
 impl PeerCall for StoreBlobPart {
-    const ID: u16 = 41;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::STORE_BLOB_PART;
     /// `Err`: why the part was rejected.
     type Answer = Result<(), String>;
 }
@@ -49,8 +47,7 @@ pub struct ReadBlobPart {
 }
 
 impl PeerCall for ReadBlobPart {
-    const ID: u16 = 42;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::READ_BLOB_PART;
     /// `None` if the receiver does not have the blob.
     type Answer = Option<BlobPart>;
 }
@@ -70,8 +67,7 @@ pub struct CompleteBlobs {
 }
 
 impl PeerCall for CompleteBlobs {
-    const ID: u16 = 43;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::COMPLETE_BLOBS;
     /// The number of blobs fetched once all are present, or why some are still missing.
     type Answer = Result<u64, String>;
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall, leader::NotDone};
+use super::{Call, PeerCall, leader::NotDone};
 use crate::ids::{NodeId, ShardId};
 
 /// Asks the group's leader to propose the checksum command. The leader responds once it has applied the command.
@@ -21,8 +21,7 @@ pub struct ChecksumBegun {
 }
 
 impl PeerCall for BeginChecksum {
-    const ID: u16 = 80;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::BEGIN_CHECKSUM;
     type Answer = Result<ChecksumBegun, NotDone>;
 }
 
@@ -36,8 +35,7 @@ pub struct GetChecksum {
 }
 
 impl PeerCall for GetChecksum {
-    const ID: u16 = 81;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_CHECKSUM;
     type Answer = ChecksumAt;
 }
 

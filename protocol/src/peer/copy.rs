@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall, leader::NotDone};
+use super::{Call, PeerCall, leader::NotDone};
 use crate::ids::{NodeId, ShardId};
 
 /// Opens a snapshot of a group. It contains every write that was acknowledged before this call.
@@ -13,8 +13,7 @@ pub struct OpenCopy {
 }
 
 impl PeerCall for OpenCopy {
-    const ID: u16 = 70;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::OPEN_COPY;
     type Answer = Result<CopyPlace, NotDone>;
 }
 
@@ -35,8 +34,7 @@ pub struct ReadCopy {
 }
 
 impl PeerCall for ReadCopy {
-    const ID: u16 = 71;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::READ_COPY;
     /// `None` after the last chunk. `Err`: why the snapshot cannot be read further.
     type Answer = Result<Option<CopyChunk>, String>;
 }

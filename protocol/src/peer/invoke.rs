@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall, gossip::NodeLoad};
+use super::{Call, PeerCall, gossip::NodeLoad};
 use crate::{
     activation::Activation,
     command::AcceptedWork,
@@ -27,8 +27,7 @@ pub struct RunHere {
 }
 
 impl PeerCall for RunHere {
-    const ID: u16 = 50;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::RUN_HERE;
     type Answer = RanHere;
 }
 
@@ -40,8 +39,7 @@ pub struct RunStep {
 }
 
 impl PeerCall for RunStep {
-    const ID: u16 = 52;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::RUN_STEP;
     type Answer = RanHere;
 }
 
@@ -53,8 +51,7 @@ pub struct RunTask {
 }
 
 impl PeerCall for RunTask {
-    const ID: u16 = 53;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::RUN_TASK;
     type Answer = RanHere;
 }
 
@@ -90,7 +87,6 @@ pub struct Drain {
 }
 
 impl PeerCall for Drain {
-    const ID: u16 = 51;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::DRAIN;
     type Answer = ();
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall};
+use super::{Call, PeerCall};
 use crate::{
     activation::Activation,
     api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse},
@@ -45,8 +45,7 @@ pub struct ProposeMeta {
 }
 
 impl PeerCall for ProposeMeta {
-    const ID: u16 = 10;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::PROPOSE_META;
     type Answer = Result<MetaReply, NotDone>;
 }
 
@@ -55,8 +54,7 @@ impl PeerCall for ProposeMeta {
 pub struct ReadIndex;
 
 impl PeerCall for ReadIndex {
-    const ID: u16 = 11;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::READ_INDEX;
     type Answer = Result<u64, NotDone>;
 }
 
@@ -68,8 +66,7 @@ pub struct ProposeOps {
 }
 
 impl PeerCall for ProposeOps {
-    const ID: u16 = 20;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::PROPOSE_OPS;
     type Answer = Result<Vec<ShardReply>, NotDone>;
 }
 
@@ -186,8 +183,7 @@ pub enum Found {
 }
 
 impl PeerCall for QueryShard {
-    const ID: u16 = 21;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::QUERY_SHARD;
     type Answer = Result<Found, NotDone>;
 }
 
@@ -201,8 +197,7 @@ pub struct Assigned {
 }
 
 impl PeerCall for Assigned {
-    const ID: u16 = 22;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::ASSIGNED;
     /// False if the receiver is still opening that session; the caller must then retry.
     type Answer = bool;
 }
@@ -214,8 +209,7 @@ pub struct MembersOf {
 }
 
 impl PeerCall for MembersOf {
-    const ID: u16 = 23;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::MEMBERS_OF;
     type Answer = Result<(Vec<NodeId>, u64), NotDone>;
 }
 
@@ -224,7 +218,6 @@ impl PeerCall for MembersOf {
 pub struct WallClock;
 
 impl PeerCall for WallClock {
-    const ID: u16 = 24;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::WALL_CLOCK;
     type Answer = u64;
 }

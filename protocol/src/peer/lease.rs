@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall};
+use super::{Call, PeerCall};
 use crate::{NodeId, SessionId};
 
 /// Requests a lease, reports the node's applied index, and keeps its session alive.
@@ -17,8 +17,7 @@ pub struct Renew {
 }
 
 impl PeerCall for Renew {
-    const ID: u16 = 60;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::RENEW;
     type Answer = Renewed;
 }
 
@@ -49,16 +48,6 @@ pub struct ReadLease {
 pub struct Leader {
     pub term: u64,
     pub node: NodeId,
-}
-
-/// Asks for the Raft timers of `meta`, which must be the same on all nodes of a cluster of level 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetTimers;
-
-impl PeerCall for GetTimers {
-    const ID: u16 = 61;
-    const LANE: Lane = Lane::Control;
-    type Answer = MetaTimers;
 }
 
 /// The Raft timers of one group, in microseconds.
@@ -100,7 +89,6 @@ mod tests {
 
     #[test]
     fn timers_have_their_frozen_bytes() {
-        assert_eq!(hex::encode(codec::encode(&GetTimers)), "01");
         let timers = MetaTimers { heartbeat_us: 1, election_min_us: 2, election_max_us: 3 };
         let bytes = codec::encode(&timers);
         assert_eq!(hex::encode(&bytes), "01010000000000000002000000000000000300000000000000");

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Lane, PeerCall,
+    Call, PeerCall,
     join::{Join, Joined},
 };
 use crate::{ids::ShardId, level::FeatureLevel};
@@ -27,8 +27,7 @@ pub struct Capabilities {
 }
 
 impl PeerCall for GetCapabilities {
-    const ID: u16 = 90;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_CAPABILITIES;
     type Answer = Capabilities;
 }
 
@@ -39,8 +38,7 @@ pub struct PrepareLevel {
 }
 
 impl PeerCall for PrepareLevel {
-    const ID: u16 = 91;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::PREPARE_LEVEL;
     /// `Err`: the cause, for operators.
     type Answer = Result<(), String>;
 }
@@ -62,12 +60,6 @@ pub enum Admission {
     Failed(String),
 }
 
-impl PeerCall for VersionedJoin {
-    const ID: u16 = 92;
-    const LANE: Lane = Lane::Control;
-    type Answer = Admission;
-}
-
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;
@@ -87,7 +79,7 @@ mod tests {
 
     #[test]
     fn level_calls_have_their_frozen_bytes() {
-        assert_eq!([GetCapabilities::ID, PrepareLevel::ID, VersionedJoin::ID], [90, 91, 92]);
+        assert_eq!([GetCapabilities::ID, PrepareLevel::ID], [90, 91]);
         let (level, highest) = (FeatureLevel(2), FeatureLevel(3));
         assert_frozen(&level, "01 02000000");
 

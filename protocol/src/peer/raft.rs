@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall};
+use super::{Call, PeerCall};
 
 /// The kind of RPC in a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,8 +23,7 @@ pub struct RaftCall {
 }
 
 impl PeerCall for RaftCall {
-    const ID: u16 = 1;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::RAFT_CALL;
     type Answer = Result<Vec<u8>, String>;
 }
 
@@ -44,8 +43,7 @@ pub struct SnapshotPart {
 }
 
 impl PeerCall for SnapshotPart {
-    const ID: u16 = 3;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::SNAPSHOT_PART;
     /// Raft's response, for the last part.
     type Answer = Result<Option<Vec<u8>>, String>;
 }

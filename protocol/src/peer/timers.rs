@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Lane, PeerCall,
+    Call, PeerCall,
     lease::MetaTimers,
     raft::{RaftCall, SnapshotPart},
 };
@@ -37,9 +37,7 @@ pub struct Timing {
 }
 
 impl PeerCall for GetTiming {
-    const ID: u16 = 62;
-    const LANE: Lane = Lane::Control;
-    const IS_DIRECT: bool = true;
+    const CALL: Call = Call::GET_TIMING;
     type Answer = Timing;
 }
 
@@ -49,14 +47,12 @@ impl PeerCall for GetTiming {
 pub struct Timed<C>(pub C);
 
 impl PeerCall for Timed<RaftCall> {
-    const ID: u16 = 4;
-    const LANE: Lane = RaftCall::LANE;
+    const CALL: Call = Call::TIMED_RAFT_CALL;
     type Answer = (MetaTimers, <RaftCall as PeerCall>::Answer);
 }
 
 impl PeerCall for Timed<SnapshotPart> {
-    const ID: u16 = 5;
-    const LANE: Lane = SnapshotPart::LANE;
+    const CALL: Call = Call::TIMED_SNAPSHOT_PART;
     type Answer = (MetaTimers, <SnapshotPart as PeerCall>::Answer);
 }
 

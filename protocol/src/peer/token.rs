@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lane, PeerCall};
+use super::{Call, PeerCall};
 
 /// A hash that identifies a token, and from which no key can be derived.
 pub type Fingerprint = [u8; 32];
@@ -40,9 +40,7 @@ pub struct SyncToken {
 }
 
 impl PeerCall for SyncToken {
-    const ID: u16 = 33;
-    const LANE: Lane = Lane::Control;
-    const IS_DIRECT: bool = true;
+    const CALL: Call = Call::SYNC_TOKEN;
     /// The number of calls that the receiver made with the old token and still awaits. `Err`: the cause, for operators.
     type Answer = Result<u64, String>;
 }

@@ -7,7 +7,7 @@ use protocol::{
     NodeId,
     cluster::NodeTable,
     level::FeatureLevel,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use raft_store::{Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -43,8 +43,7 @@ pub(crate) enum Release {
 pub(crate) struct GetDataVersion;
 
 impl PeerCall for GetDataVersion {
-    const ID: u16 = 340;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_DATA_VERSION;
     type Answer = FeatureLevel;
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
-use protocol::peer::{Lane, PeerCall};
+use protocol::peer::{Call, PeerCall};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use whisp_base::clock;
@@ -126,8 +126,7 @@ pub(crate) struct Monitors(Arc<Mutex<HashMap<Arc<str>, Arc<Monitor>>>>);
 pub(crate) struct GetHealth(pub Vec<String>);
 
 impl PeerCall for GetHealth {
-    const ID: u16 = 110;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_HEALTH;
     type Answer = Vec<Option<Health>>;
 }
 

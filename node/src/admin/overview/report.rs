@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -41,8 +41,7 @@ pub(super) struct NodeReport {
 struct GetReport;
 
 impl PeerCall for GetReport {
-    const ID: u16 = 150;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_REPORT;
     /// A [`NodeReport`] as JSON, so that later versions can add fields, or the reason why there is none.
     type Answer = Result<String, String>;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use protocol::{
     EntityName,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -29,8 +29,7 @@ enum Step {
 struct PurgeContainers(EntityName, Step);
 
 impl PeerCall for PurgeContainers {
-    const ID: u16 = 229;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::PURGE_CONTAINERS;
     /// The number of containers after the step.
     type Answer = Result<u64, String>;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use protocol::{
     EntityName,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -32,8 +32,7 @@ pub(super) enum Step {
 struct PurgeNode(EntityName, Step);
 
 impl PeerCall for PurgeNode {
-    const ID: u16 = 222;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::PURGE_NODE;
     type Answer = Result<Counts, String>;
 }
 

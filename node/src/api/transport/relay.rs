@@ -13,7 +13,7 @@ use actix_web::{
 use futures_util::stream;
 use protocol::{
     EntityName, NodeId,
-    peer::{Lane, PeerCall},
+    peer::{self, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::stable_hash::StableHasher;
@@ -58,8 +58,7 @@ struct ResponseHead {
 }
 
 impl PeerCall for RelayedRequest {
-    const ID: u16 = 237;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: peer::Call = peer::Call::RELAYED_REQUEST;
     /// `None` if the peer has stopped meanwhile.
     type Answer = Option<ResponseHead>;
 }
@@ -72,8 +71,7 @@ struct ReadChunk(u64);
 type Chunk = Result<Option<Bytes>, String>;
 
 impl PeerCall for ReadChunk {
-    const ID: u16 = 238;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: peer::Call = peer::Call::READ_CHUNK;
     type Answer = Chunk;
 }
 

@@ -1,6 +1,6 @@
 //! The call that tests a link and fetches a peer's health report.
 
-use protocol::peer::{Lane, PeerCall};
+use protocol::peer::{Call, PeerCall};
 use serde::{Deserialize, Serialize};
 use whisp_transport::liveness::GossipValues;
 
@@ -29,9 +29,7 @@ pub(crate) struct ProbeAnswer {
 }
 
 impl PeerCall for Probe {
-    const ID: u16 = 260;
-    const LANE: Lane = Lane::Control;
-    const IS_DIRECT: bool = true;
+    const CALL: Call = Call::PROBE;
     type Answer = ProbeAnswer;
 }
 

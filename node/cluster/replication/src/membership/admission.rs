@@ -6,7 +6,7 @@ use protocol::{
     cluster::NodeEntry,
     level::FeatureLevel,
     peer::{
-        Lane, PeerCall,
+        Call, PeerCall,
         join::{Join, Joined},
         level::{Admission, VersionedJoin},
     },
@@ -31,8 +31,7 @@ pub struct ProfiledJoin {
 }
 
 impl PeerCall for ProfiledJoin {
-    const ID: u16 = 38;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::PROFILED_JOIN;
     /// `Err`: why the cluster does not take a node with this profile.
     type Answer = Result<Admission, String>;
 }

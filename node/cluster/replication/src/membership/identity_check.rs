@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use protocol::{
     NodeId,
     cluster::NodeTable,
-    peer::{Lane, PeerCall, join::Greet},
+    peer::{Call, PeerCall, join::Greet},
 };
 use raft_store::{GroupId, Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -64,8 +64,7 @@ pub enum Rejection {
 struct GetProcessId;
 
 impl PeerCall for GetProcessId {
-    const ID: u16 = 34;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_PROCESS_ID;
     type Answer = u64;
 }
 
@@ -83,8 +82,7 @@ struct Evidence {
 }
 
 impl PeerCall for GetEvidence {
-    const ID: u16 = 35;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_EVIDENCE;
     type Answer = Evidence;
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 use openraft::async_runtime::WatchReceiver;
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use raft_store::{GroupId, Raft};
 use serde::{Deserialize, Serialize};
@@ -68,8 +68,7 @@ impl Voters {
 struct GetVoters;
 
 impl PeerCall for GetVoters {
-    const ID: u16 = 37;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_VOTERS;
     type Answer = Vec<Voters>;
 }
 

@@ -2,7 +2,7 @@
 
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
@@ -14,8 +14,7 @@ use super::CLOCK_TIMEOUT;
 pub(super) struct GetClock;
 
 impl PeerCall for GetClock {
-    const ID: u16 = 280;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_CLOCK;
     type Answer = ClockReport;
 }
 

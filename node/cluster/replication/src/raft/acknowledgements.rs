@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use raft_store::GroupId;
 use serde::{Deserialize, Serialize};
@@ -30,8 +30,7 @@ pub(crate) struct Acknowledged {
 
 /// Sent to a follower that has denied having such an entry. Binaries before level 4 do not serve this call.
 impl PeerCall for Acknowledged {
-    const ID: u16 = 36;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::ACKNOWLEDGED;
     /// Whether the follower has lost the entry, and therefore exits.
     type Answer = bool;
 }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall, raft::RaftCall, timers::Timed},
+    peer::{Call, PeerCall, raft::RaftCall, timers::Timed},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -34,8 +34,7 @@ pub(super) struct HeartbeatBatch(pub Vec<RaftCall>);
 pub(super) type Answer = <Timed<RaftCall> as PeerCall>::Answer;
 
 impl PeerCall for HeartbeatBatch {
-    const ID: u16 = 200;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::HEARTBEAT_BATCH;
     /// In the order of the heartbeats. `None`: its group did not answer in time.
     type Answer = Vec<Option<Answer>>;
 }

@@ -4,7 +4,7 @@ use futures_util::future::try_join_all;
 use protocol::{
     EntityName, ShardId,
     kv::{Answer, Read, Size},
-    peer::{Lane, PeerCall, leader::NotDone},
+    peer::{Call, PeerCall, leader::NotDone},
 };
 use raft_store::{GroupId, Raft};
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,7 @@ use super::{
 pub(super) struct GetKvSizes(ShardId);
 
 impl PeerCall for GetKvSizes {
-    const ID: u16 = 29;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::GET_KV_SIZES;
     type Answer = Result<Vec<(EntityName, Size)>, NotDone>;
 }
 
@@ -51,8 +50,7 @@ pub(super) struct ReadKvBatch {
 }
 
 impl PeerCall for ReadKvBatch {
-    const ID: u16 = 28;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::READ_KV_BATCH;
     type Answer = Result<Vec<Answer>, NotDone>;
 }
 

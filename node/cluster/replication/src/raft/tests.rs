@@ -416,8 +416,7 @@ mod timeouts {
     struct Unanswered<const WRITES: bool>;
 
     impl<const WRITES: bool> PeerCall for Unanswered<WRITES> {
-        const ID: u16 = 60;
-        const LANE: Lane = Lane::Control;
+        const CALL: protocol::peer::Call = protocol::peer::Call::for_tests(60, Lane::Control);
         type Answer = Result<(), NotDone>;
     }
 

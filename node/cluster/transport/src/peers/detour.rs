@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use protocol::{
     NodeId, codec,
-    peer::{Lane, PeerCall},
+    peer::{Call, Lane, PeerCall},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::runtime::Handle;
@@ -18,7 +18,7 @@ use super::{
 };
 
 /// The second hop, which is answered by the handler of the call inside. Binaries before level 6 serve neither hop.
-const DELIVERY_ID: u16 = 262;
+const DELIVERY_ID: u16 = Call::DETOUR_DELIVERY.id();
 
 /// The sender cannot see the progress of a transfer's second hop, so the whole transfer gets this much more time.
 const TRANSFER_ALLOWANCE: Duration = Duration::from_secs(30);
@@ -59,8 +59,7 @@ enum DetourAnswer {
 }
 
 impl PeerCall for DetouredCall {
-    const ID: u16 = 261;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::DETOURED_CALL;
     type Answer = DetourAnswer;
 }
 

@@ -29,8 +29,7 @@ const MIB: usize = 1 << 20;
 struct Echo(#[serde(with = "codec::bytes")] Vec<u8>);
 
 impl PeerCall for Echo {
-    const ID: u16 = 60_001;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: protocol::peer::Call = protocol::peer::Call::for_tests(60_001, Lane::Bulk);
     type Answer = Self;
 }
 
@@ -39,8 +38,7 @@ impl PeerCall for Echo {
 struct Upload(#[serde(with = "codec::bytes")] Vec<u8>);
 
 impl PeerCall for Upload {
-    const ID: u16 = 60_004;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: protocol::peer::Call = protocol::peer::Call::for_tests(60_004, Lane::Bulk);
     type Answer = usize;
 }
 
@@ -49,8 +47,7 @@ impl PeerCall for Upload {
 struct WhoAmI;
 
 impl PeerCall for WhoAmI {
-    const ID: u16 = 60_002;
-    const LANE: Lane = Lane::Control;
+    const CALL: protocol::peer::Call = protocol::peer::Call::for_tests(60_002, Lane::Control);
     type Answer = (Option<NodeId>, String);
 }
 
@@ -59,8 +56,7 @@ impl PeerCall for WhoAmI {
 struct Act(u64);
 
 impl PeerCall for Act {
-    const ID: u16 = 60_003;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: protocol::peer::Call = protocol::peer::Call::for_tests(60_003, Lane::Invocations);
     type Answer = ();
 }
 
@@ -273,8 +269,7 @@ async fn what_is_large_does_not_travel_among_heartbeats() {
     #[derive(Serialize, Deserialize)]
     struct Entry(#[serde(with = "codec::bytes")] Vec<u8>);
     impl PeerCall for Entry {
-        const ID: u16 = 60_005;
-        const LANE: Lane = Lane::Control;
+        const CALL: protocol::peer::Call = protocol::peer::Call::for_tests(60_005, Lane::Control);
         type Answer = ();
     }
 
@@ -292,8 +287,7 @@ async fn calls_that_are_not_served_are_told_apart() {
     #[derive(Serialize, Deserialize)]
     struct LongerAct(u64, u64);
     impl PeerCall for LongerAct {
-        const ID: u16 = Act::ID;
-        const LANE: Lane = Act::LANE;
+        const CALL: protocol::peer::Call = Act::CALL;
         type Answer = ();
     }
 

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use protocol::{
     FullyQualifiedName, NodeId, Revision,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_entities::{resolved::ResolvedAction, secrets::ProposedVariables, versions::Selector};
@@ -47,8 +47,7 @@ struct Trial {
 }
 
 impl PeerCall for Trial {
-    const ID: u16 = 250;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::TRIAL;
     type Answer = Result<(), Failure>;
 }
 

@@ -28,7 +28,7 @@ use protocol::{
     NodeId,
     app::Form,
     command::AcceptedWork,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{io::ReadBuf, runtime::Handle};
@@ -63,8 +63,7 @@ struct Open {
 }
 
 impl PeerCall for Open {
-    const ID: u16 = 210;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::OPEN;
     type Answer = Opened;
 }
 
@@ -83,8 +82,7 @@ enum Opened {
 struct Inspect(u64);
 
 impl PeerCall for Inspect {
-    const ID: u16 = 212;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::INSPECT;
     type Answer = Option<Inspected>;
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use protocol::{
     app::Form,
     command::AcceptedWork,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::task;
@@ -32,8 +32,7 @@ struct WarmCandidate {
 }
 
 impl PeerCall for WarmCandidate {
-    const ID: u16 = 215;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::WARM_CANDIDATE;
     type Answer = ();
 }
 

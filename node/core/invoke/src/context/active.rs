@@ -20,7 +20,7 @@ use protocol::{
     cancel::{Active, ActiveQuery, ActiveState, Named},
     command::AcceptedWork,
     flow::Flow,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -39,8 +39,7 @@ const TOMBSTONE_TTL: Duration = Duration::from_secs(120);
 pub(crate) struct ListActive(pub ActiveQuery);
 
 impl PeerCall for ListActive {
-    const ID: u16 = 160;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::LIST_ACTIVE;
     type Answer = Vec<Active>;
 }
 

@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::join_all;
 use protocol::{
     FullyQualifiedName, NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::{background::loops::INSTANCE_LOANS, clock, task};
@@ -29,8 +29,7 @@ const MIN_TERM: Duration = Duration::from_secs(6);
 const UNUSED_AFTER: Duration = Duration::from_secs(10);
 
 impl PeerCall for LoanList {
-    const ID: u16 = 301;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::LOAN_LIST;
     /// The loans to the receiver that are over.
     type Answer = Vec<u64>;
 }
@@ -40,8 +39,7 @@ impl PeerCall for LoanList {
 struct RequestLoan(FullyQualifiedName);
 
 impl PeerCall for RequestLoan {
-    const ID: u16 = 303;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::REQUEST_LOAN;
     type Answer = ();
 }
 

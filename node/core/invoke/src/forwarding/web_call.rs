@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::{
     NodeId,
     peer::{
-        Lane, PeerCall,
+        Call, PeerCall,
         invoke::{RanHere, RunHere},
     },
 };
@@ -25,14 +25,12 @@ use crate::{
 pub(crate) struct WebCall<C>(pub C, pub WebRequest);
 
 impl PeerCall for WebCall<RunHere> {
-    const ID: u16 = 290;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::WEB_CALL_RUN_HERE;
     type Answer = RanHere;
 }
 
 impl PeerCall for WebCall<RunStreaming> {
-    const ID: u16 = 291;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::WEB_CALL_RUN_STREAMING;
     type Answer = Began;
 }
 

@@ -9,7 +9,7 @@ use protocol::{
     },
     command::ShardOp,
     peer::{
-        Lane, PeerCall,
+        Call, PeerCall,
         leader::{Found, Query},
     },
 };
@@ -37,8 +37,7 @@ const MAX_RETIRED: usize = 1000;
 struct FlushCalls(ShardId);
 
 impl PeerCall for FlushCalls {
-    const ID: u16 = 300;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::FLUSH_CALLS;
     type Answer = ();
 }
 

@@ -12,7 +12,7 @@ use protocol::{
     cancel::{Active, ActiveQuery, ActiveState, Cancel},
     command::ShardOp,
     idempotency::Outcome,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
     retry::{annotation::NEXT_ATTEMPT, is_later_attempt},
 };
 use raft_store::mistakes::{self, Mistake};
@@ -48,8 +48,7 @@ pub enum Cancellation {
 struct StopActive(Vec<ActivationId>);
 
 impl PeerCall for StopActive {
-    const ID: u16 = 161;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::STOP_ACTIVE;
     type Answer = bool;
 }
 

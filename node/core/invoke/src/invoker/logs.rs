@@ -4,7 +4,7 @@ use std::{cmp::Reverse, time::Duration};
 
 use protocol::{
     EntityName, NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task};
@@ -40,8 +40,7 @@ struct Followed {
 }
 
 impl PeerCall for FollowLogs {
-    const ID: u16 = 220;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::FOLLOW_LOGS;
     type Answer = Result<Followed, String>;
 }
 
@@ -49,8 +48,7 @@ impl PeerCall for FollowLogs {
 struct SearchLogs(Scan);
 
 impl PeerCall for SearchLogs {
-    const ID: u16 = 221;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::SEARCH_LOGS;
     type Answer = Result<Scanned, String>;
 }
 
@@ -59,14 +57,12 @@ impl PeerCall for SearchLogs {
 struct Filtered<C>(C, ProcessFilter);
 
 impl PeerCall for Filtered<FollowLogs> {
-    const ID: u16 = 223;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::FILTERED_FOLLOW_LOGS;
     type Answer = Result<Followed, String>;
 }
 
 impl PeerCall for Filtered<SearchLogs> {
-    const ID: u16 = 224;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::FILTERED_SEARCH_LOGS;
     type Answer = Result<Scanned, String>;
 }
 
@@ -76,14 +72,12 @@ impl PeerCall for Filtered<SearchLogs> {
 struct AfterPurge<C>(C, ProcessFilter, u64);
 
 impl PeerCall for AfterPurge<FollowLogs> {
-    const ID: u16 = 227;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::AFTER_PURGE_FOLLOW_LOGS;
     type Answer = Result<Followed, String>;
 }
 
 impl PeerCall for AfterPurge<SearchLogs> {
-    const ID: u16 = 228;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::AFTER_PURGE_SEARCH_LOGS;
     type Answer = Result<Scanned, String>;
 }
 

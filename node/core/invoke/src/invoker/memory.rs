@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use protocol::{
     ActivationId, EntityName, FullyQualifiedName, NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::{Audience, MemoryUsage};
@@ -26,8 +26,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 struct ExplainWait(FullyQualifiedName);
 
 impl PeerCall for ExplainWait {
-    const ID: u16 = 235;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::EXPLAIN_WAIT;
     type Answer = Option<String>;
 }
 

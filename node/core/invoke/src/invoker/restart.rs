@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::{
     FullyQualifiedName,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::task::boxed;
@@ -18,8 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 struct RestartAction(FullyQualifiedName);
 
 impl PeerCall for RestartAction {
-    const ID: u16 = 226;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::RESTART_ACTION;
     /// The number of containers.
     type Answer = u64;
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use protocol::{
     ActivationId, EntityName, NodeId,
     level::FeatureLevel,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::RunningTask;
@@ -28,8 +28,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 struct ReadTaskOutput(ActivationId, OutputRead);
 
 impl PeerCall for ReadTaskOutput {
-    const ID: u16 = 230;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::READ_TASK_OUTPUT;
     type Answer = Option<OutputPage>;
 }
 
@@ -39,8 +38,7 @@ impl PeerCall for ReadTaskOutput {
 struct ReadTaskOutputAs(ActivationId, OutputRead, String);
 
 impl PeerCall for ReadTaskOutputAs {
-    const ID: u16 = 232;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::READ_TASK_OUTPUT_AS;
     type Answer = Option<(OutputPage, bool)>;
 }
 
@@ -48,8 +46,7 @@ impl PeerCall for ReadTaskOutputAs {
 struct ListRunningTasks;
 
 impl PeerCall for ListRunningTasks {
-    const ID: u16 = 231;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::LIST_RUNNING_TASKS;
     type Answer = Vec<RunningTask>;
 }
 

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, future::ready, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use protocol::{
     ActivationId, EntityName,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +27,7 @@ struct FindUnansweredRequest {
 }
 
 impl PeerCall for FindUnansweredRequest {
-    const ID: u16 = 311;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::FIND_UNANSWERED_REQUEST;
     type Answer = Option<ActivationId>;
 }
 

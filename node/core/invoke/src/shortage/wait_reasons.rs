@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use protocol::{
     EntityName, FullyQualifiedName,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_admin_api::Audience;
@@ -24,8 +24,7 @@ const MAX_REASONS_PER_NODE: usize = 200;
 struct ListWaits(EntityName);
 
 impl PeerCall for ListWaits {
-    const ID: u16 = 236;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::LIST_WAITS;
     type Answer = Vec<WaitReason>;
 }
 

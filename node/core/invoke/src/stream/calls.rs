@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::{
     ActivationId,
     peer::{
-        Lane, PeerCall,
+        Call, PeerCall,
         invoke::{RanHere, RunHere},
     },
 };
@@ -23,8 +23,7 @@ pub(crate) const PULL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct RunStreaming(pub RunHere);
 
 impl PeerCall for RunStreaming {
-    const ID: u16 = 170;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::RUN_STREAMING;
     type Answer = Began;
 }
 
@@ -44,8 +43,7 @@ pub(crate) struct Pull {
 }
 
 impl PeerCall for Pull {
-    const ID: u16 = 171;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::PULL;
     type Answer = Pulled;
 }
 

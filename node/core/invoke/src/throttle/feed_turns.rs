@@ -15,7 +15,7 @@ use protocol::{
     ActivationId, EntityName,
     cancel::ActiveQuery,
     identity::Identity,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
     throttle::Rates,
 };
 use raft_store::{ShardReader, StoreError};
@@ -58,8 +58,7 @@ enum TurnAnswer {
 }
 
 impl PeerCall for TurnCall {
-    const ID: u16 = 101;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::TURN_CALL;
     type Answer = TurnAnswer;
 }
 

@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use protocol::{
     EntityName, NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -61,8 +61,7 @@ struct TakePermits {
 }
 
 impl PeerCall for TakePermits {
-    const ID: u16 = 140;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::TAKE_PERMITS;
     type Answer = Option<Grant>;
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use raft_store::{Store, Tokens};
 use serde::{Deserialize, Serialize};
@@ -32,8 +32,7 @@ pub struct GetStanding {
 }
 
 impl PeerCall for GetStanding {
-    const ID: u16 = 285;
-    const LANE: Lane = Lane::Control;
+    const CALL: Call = Call::GET_STANDING;
     type Answer = Result<Standing, String>;
 }
 

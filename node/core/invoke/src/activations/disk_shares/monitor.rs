@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use protocol::{
     EntityName, ShardId,
     level::FeatureLevel,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use raft_store::{Space, StoreError};
 use serde::{Deserialize, Serialize};
@@ -47,8 +47,7 @@ const MAX_FUNCTIONS: usize = 3;
 struct ReportExcesses(Vec<Excess>);
 
 impl PeerCall for ReportExcesses {
-    const ID: u16 = 310;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::REPORT_EXCESSES;
     type Answer = ();
 }
 

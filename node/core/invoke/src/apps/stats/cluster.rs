@@ -9,7 +9,7 @@ use futures_util::future::join;
 use protocol::{
     EntityName, FullyQualifiedName,
     entity::SemVer,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
@@ -23,8 +23,7 @@ use crate::{MemberAnswer, apps::Apps};
 struct GetStats(FullyQualifiedName);
 
 impl PeerCall for GetStats {
-    const ID: u16 = 213;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_STATS;
     type Answer = NodeStats;
 }
 
@@ -40,8 +39,7 @@ struct NodeStats {
 struct GetTimeline(FullyQualifiedName);
 
 impl PeerCall for GetTimeline {
-    const ID: u16 = 225;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_TIMELINE;
     type Answer = BTreeMap<u64, Counts>;
 }
 

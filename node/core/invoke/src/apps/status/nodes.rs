@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::ready};
 use protocol::{
     EntityName, FullyQualifiedName, Revision,
     entity::SemVer,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::clock;
@@ -40,8 +40,7 @@ pub(super) struct GetAppReports {
 }
 
 impl PeerCall for GetAppReports {
-    const ID: u16 = 214;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_APP_REPORTS;
     type Answer = NodeReports;
 }
 

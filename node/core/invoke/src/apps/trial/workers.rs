@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::{StreamExt, TryStreamExt, future::join_all, stream};
 use protocol::{
     ByteSize, NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task::boxed};
@@ -24,8 +24,7 @@ const CONCURRENT_TYPES: usize = 4;
 struct GetCapacity(AppVersion);
 
 impl PeerCall for GetCapacity {
-    const ID: u16 = 251;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_CAPACITY;
     type Answer = Result<Capacity, Failure>;
 }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt, stream::FuturesUnordered};
 use protocol::{
     NodeId,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -55,8 +55,7 @@ pub(super) struct Segment {
 }
 
 impl PeerCall for Segment {
-    const ID: u16 = 211;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::SEGMENT;
     type Answer = bool;
 }
 
@@ -83,8 +82,7 @@ pub(super) struct Block {
 }
 
 impl PeerCall for Block {
-    const ID: u16 = 219;
-    const LANE: Lane = Lane::Bulk;
+    const CALL: Call = Call::BLOCK;
     type Answer = bool;
 }
 

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 
-use protocol::codec;
+use protocol::{codec, peer::Lane};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream},

@@ -5,7 +5,7 @@ use std::{collections::HashMap, time::Duration};
 use protocol::{
     FullyQualifiedName,
     incident::Finding,
-    peer::{Lane, PeerCall},
+    peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
 use whisp_containers::{PoolId, Workload};
@@ -39,8 +39,7 @@ pub(in crate::invoker) struct MinimumStates(HashMap<FullyQualifiedName, MinimumS
 struct GetMinimumState(FullyQualifiedName);
 
 impl PeerCall for GetMinimumState {
-    const ID: u16 = 302;
-    const LANE: Lane = Lane::Invocations;
+    const CALL: Call = Call::GET_MINIMUM_STATE;
     type Answer = MinimumState;
 }
 
