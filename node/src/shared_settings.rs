@@ -117,7 +117,7 @@ impl SharedSettings {
     }
 
     fn adopt(&self, groups: &Groups) -> Result<(), ProfileError> {
-        // The stored roster lacks this node before the upgrade is finalized, and after it has left.
+        // The stored roster lacks this node until its first start at a level with a roster, and after it has left.
         let mut roster = Roster::clone(&groups.roster());
         roster.set_profile(groups.node(), self.profile());
         let mut current = shared::effective(&self.0.own, &roster, groups.node());

@@ -166,7 +166,7 @@ pub struct TimerReport {
     pub profile: String,
     pub meta: TimersMs,
     pub shard: TimersMs,
-    /// Whether these are the cluster's timers, which all voters have run. Always false before finalize.
+    /// Whether these are the cluster's timers, which all voters have run.
     pub confirmed: bool,
     /// Median of this node's recent fsyncs.
     pub fsync_ms: f64,

@@ -142,7 +142,7 @@ impl Maps {
         report: MapReport,
         request: RerunRequest,
     ) -> Result<MapReport, EntityError> {
-        let (groups, map) = (&self.context.groups, &report.map);
+        let map = &report.map;
         let run = request.run.unwrap_or(map.run + 1);
         let repeats_reducer = request.then.is_some() || report.run.as_ref().is_some_and(|run| run.has_reducer_failed);
         if !map.check_rerun(run, repeats_reducer).map_err(refused)? {
@@ -254,7 +254,6 @@ fn check_reply(reply: ShardReply) -> Result<(), EntityError> {
     match reply {
         ShardReply::Accepted => Ok(()),
         ShardReply::MapRefused(refusal) => Err(refused(refusal)),
-        // `whisp cluster finalize` may have yet to raise the shard.
         reply => Err(EntityError::Unavailable(format!("the shard answered the change of a map with {reply:?}"))),
     }
 }

@@ -55,7 +55,7 @@ pub(crate) enum Delay {
 
 impl Delay {
     /// # Errors
-    /// 400 unless the query has exactly one of the two parameters, within a year · 400 until the cluster is finalized.
+    /// 400 unless the query has exactly one of the two parameters, within a year.
     pub fn of(call: &Call) -> Result<Self, ApiError> {
         if call.query.boolean("blocking", false)? {
             return Err(ApiError::query("blocking", "a delayed call cannot be blocking"));

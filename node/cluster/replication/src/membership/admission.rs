@@ -14,11 +14,11 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
-use super::{TableError, profile, tokens};
+use super::{TableError, tokens};
 use crate::{
     data_key::DataKey,
     raft::{Groups, node_table::unreadable},
-    roster::{NodeProfile, NodeRegistry, Roster},
+    roster::{NodeProfile, NodeRegistry},
 };
 
 /// A join request with the caller's profile, which is stored in the same write. Binaries before level 5 do not serve it.

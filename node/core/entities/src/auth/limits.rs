@@ -9,7 +9,6 @@ use protocol::{
     throttle::{self, EnforcedRates},
 };
 use whisp_admin_api::LimitsUpdate;
-use whisp_cluster::raft::PROPOSE_TIMEOUT;
 
 use super::{
     UserError,
@@ -80,11 +79,9 @@ impl Users {
     /// Sets the switch that [`Self::enforces_all_rates`] reads.
     ///
     /// # Errors
-    /// [`UserError::BadLimits`] if the cluster's feature level is too low.
+    /// If the write does not commit.
     pub async fn enforce_all_rates(&self, on: bool) -> Result<(), UserError> {
         self.change(async || {
-            // This node may not have applied the finalization yet.
-            Box::pin(self.groups.up_to_date(PROPOSE_TIMEOUT)).await?;
             let ops = vec![put(MetaKey::Setting(throttle::SETTING.to_owned()), &on)];
             Ok((MetaTxn { conditions: Vec::new(), ops }, ()))
         })

@@ -22,7 +22,7 @@ pub use self::range::{Range, RangeError};
 pub struct CountCoverage {
     /// The periods before this time have expired.
     pub started_since_ms: u64,
-    /// The cluster was finalized at this time.
+    /// The shard began to count at this time.
     pub ended_since_ms: u64,
 }
 

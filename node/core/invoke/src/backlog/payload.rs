@@ -88,7 +88,7 @@ impl Backlog {
         });
         let if_lost = record_if_lost(&job.work, action, clock::unix_ms());
         let ordering = job.ordering.as_deref().cloned();
-        NewWork { work: self.encode(Envelope { ordering, terms, work }), if_lost, started }
+        NewWork { work: Envelope { ordering, terms, work }.encode(), if_lost, started }
     }
 
     /// `job` as its shard stores it until the time in its ID.
@@ -102,15 +102,7 @@ impl Backlog {
         let due_ms = job.work.activation_id.unix_ms();
         let mut if_lost = record_if_lost(&job.work, Some(action), due_ms);
         if_lost.annotations.set("waitTime", 0_u64);
-        NewWork { work: self.encode(Envelope { ordering: None, terms, work: Some(work) }), if_lost, started: false }
-    }
-
-    pub fn encode(&self, envelope: Envelope) -> Vec<u8> {
-        if envelope == Envelope::default() {
-            // This spares work that starts at once the read of the level, which a cluster needs until it is finalized.
-            return Vec::new();
-        }
-        envelope.encode()
+        NewWork { work: Envelope { ordering: None, terms, work: Some(work) }.encode(), if_lost, started: false }
     }
 
     fn own_input(&self, job: &Job, action: Option<&ResolvedAction>, arguments: &str) -> Input {

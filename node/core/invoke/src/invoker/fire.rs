@@ -160,11 +160,7 @@ impl Invoker {
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
             let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);
             let ordering = outcome.ordering_terms(&firing.trigger.name, &firing.payload, firing.source_keys.as_ref());
-            let stored = self.0.backlog.encode(Envelope {
-                ordering,
-                terms,
-                work: Some(Work::new(&work, Input::Fire(id), None)),
-            });
+            let stored = Envelope { ordering, terms, work: Some(Work::new(&work, Input::Fire(id), None)) }.encode();
             let started = !outcome.is_ordered() && claim(work, action);
             activations.push(NewWork { work: stored, if_lost, started });
         }

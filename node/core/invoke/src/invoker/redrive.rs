@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use protocol::{
     ActivationId, ErrorCode, FullyQualifiedName, Revision,
-    cancel::ActiveQuery,
     command::{ShardOp, ShardReply},
     envelope::{Caller, Envelope, Input, Version, Work},
     identity::Identity,
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
-    task::Task,
 };
 use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
@@ -57,7 +55,7 @@ impl Invoker {
         else {
             return Err(ProposeError::Fatal(format!("the payload of dead letter {id} is unreadable")).into());
         };
-        if let Input::Task(task) = &work.input {
+        if let Input::Task(_) = &work.input {
             // A task keeps its revision, which identifies its app. Its start chooses the version.
             self.check_same_app(&work.action, work.call().revision).await?;
         } else {
@@ -80,10 +78,8 @@ impl Invoker {
             None => {}
         }
         let outermost = enclosing.last().map_or(new_id, |flow| flow.activation_id);
-        let replacement = Some(RedrivenWork {
-            work: self.0.backlog.encode(Envelope { ordering, terms, work: Some(work) }),
-            enclosing,
-        });
+        let replacement =
+            Some(RedrivenWork { work: Envelope { ordering, terms, work: Some(work) }.encode(), enclosing });
         let allowed = context.config.backlog_limit;
         let redrive = Redrive { namespace: namespace.clone(), id, new_id, replacement, backlog_limit: allowed };
         let op = ShardOp::Retry(Arc::new(RetryOp::Redrive(redrive)));

@@ -1,7 +1,7 @@
 //! Keeps a node from counting the calls that the statistics take from records.
 //!
 //! A shard notes the time at which it reaches the level of counts. The statistics read records for the calls that ended
-//! before that time, and counts for the others. Nodes learn of the level earlier, because finalizing raises `meta` first.
+//! before that time, and counts for the others. Nodes learn of the level earlier, because the migration raises `meta` first.
 //! A node therefore holds its calls back until it knows the shard's time, and then counts only those that ended since.
 
 use std::{sync::OnceLock, time::Duration};

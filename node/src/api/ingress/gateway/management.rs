@@ -103,7 +103,7 @@ fn refused<T>(text: &str) -> Result<T, Failure> {
     Err(Failure::Refused(text.to_owned()))
 }
 
-/// 200 · 502 `{"error"}` for a wrong key or argument · 400 malformed body or not finalized · 401 expired key · 403 role · 405 · 409 · 413 · 415 · 429 ·
+/// 200 · 502 `{"error"}` for a wrong key or argument · 400 malformed body · 401 expired key · 403 role · 405 · 409 · 413 · 415 · 429 ·
 /// 503.
 pub(super) async fn answer(call: &GatewayCall<'_>, action: Action, body: &mut Body) -> HttpResponse {
     let method = call.request.method();
