@@ -739,7 +739,7 @@ tests:
           - exp_labels: { severity: warning, job: whisp }
             exp_annotations:
               summary: The zones of whisp do not protect it
-              description: '`whisp status` names the cause. Give every node a zone, and finalize any upgrade.'
+              description: '`whisp status` names the cause. Give every node a zone.'
       - { alertname: WhispWorkUnplaceable, eval_time: 10m }
       - alertname: WhispWorkUnplaceable
         eval_time: 11m

@@ -213,7 +213,7 @@ groups:
           severity: warning
         annotations:
           summary: The zones of {{ $labels.job }} do not protect it
-          description: '`whisp status` names the cause. Give every node a zone, and finalize any upgrade.'
+          description: '`whisp status` names the cause. Give every node a zone.'
 
       - alert: WhispWorkUnplaceable
         expr: max by (job) (whisp_problems{kind="unplaceable"}) > 0
