@@ -44,7 +44,6 @@ pub const NO_CREDENTIALS: &str = "The resource requires authentication, which wa
 pub const INVALID_CREDENTIALS: &str = "The supplied authentication is invalid";
 /// No route matched.
 pub const NO_SUCH_RESOURCE: &str = "The requested resource could not be found.";
-pub const OBJECT_EXPECTED: &str = "JSON object expected";
 /// `GET …/limits/x`.
 pub const NO_INNER_LIMITS: &str = "Inner entity level routes for limits are not yet implemented.";
 
@@ -156,11 +155,6 @@ pub const EXEC_UNDEFINED: &str = "exec undefined";
 pub const KIND_NOT_A_STRING: &str = "'kind' must be a string defined in 'exec'";
 pub const IMAGE_NOT_A_STRING: &str = "'image' must be a string defined in 'exec' for 'blackbox' actions";
 pub const IMAGE_MALFORMED: &str = "could not parse image name";
-#[deprecated(note = "sequences are supported")]
-pub const NO_SEQUENCES: &str = "This build does not run sequences yet: actions of kind 'sequence' cannot be created.";
-#[deprecated(note = "compositions are supported")]
-pub const NO_COMPOSITIONS: &str =
-    "This build does not run compositions yet: actions with the annotation 'conductor' cannot be created.";
 pub const FINAL_PARAMETERS: &str = "Request defines parameters that are not allowed (e.g., reserved properties).";
 pub const TIMEOUT_PARAMETER: &str = "Timeout must be number of milliseconds up to 60000.";
 

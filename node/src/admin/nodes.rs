@@ -62,11 +62,8 @@ impl NodesError {
 
 /// Why a node was not removed.
 pub(super) enum RemovalError {
-    /// The removal needs the node `down`, among others, or stored data needs its settings.
-    Refused {
-        down: NodeId,
-        text: String,
-    },
+    /// The removal needs nodes that are down, or stored data needs its settings.
+    Refused(String),
     Failed(NodesError),
 }
 
@@ -79,7 +76,7 @@ impl From<TableError> for RemovalError {
 impl From<RemovalError> for AdminError {
     fn from(error: RemovalError) -> Self {
         match error {
-            RemovalError::Refused { text, .. } => Self::refused(text),
+            RemovalError::Refused(text) => Self::refused(text),
             RemovalError::Failed(error) => error.into(),
         }
     }
@@ -193,7 +190,7 @@ impl Nodes {
             Removal::Vetoed(reason) => {
                 let fix = "configure another node likewise and restart it, or accept the loss with --force";
                 let text = format!("refusing to remove {}, because {reason}; {fix}", name(&node));
-                return Err(RemovalError::Refused { down: node, text });
+                return Err(RemovalError::Refused(text));
             }
             Removal::NeededForQuorum { down } => {
                 (down, "the other nodes would have no quorum".to_owned(), "add a node, or remove a lost node instead")
@@ -211,7 +208,7 @@ impl Nodes {
             down.iter().map(|other| super::stop_check::remedy(*other, &name(other), is_running(other), &health)),
         );
         let text = format!("refusing to remove {}, because {reason}; {remedies} first, {alternative}", name(&node));
-        Err(RemovalError::Refused { down: down.first().copied().unwrap_or(node), text })
+        Err(RemovalError::Refused(text))
     }
 
     /// Compares the replicas of every group.

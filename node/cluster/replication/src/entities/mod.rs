@@ -20,14 +20,6 @@ pub fn named_code(meta: &MetaReader) -> Result<NamedCode, EntityError> {
     Ok(references::Referenced::scan(meta)?.into_blobs())
 }
 
-/// The code file that the entity with the stored bytes `value` names, if it is an action with one.
-///
-/// # Errors
-/// If the bytes cannot be read.
-pub fn code_file(name: &FullyQualifiedName, value: &[u8]) -> Result<Option<CodeRef>, EntityError> {
-    Ok(blob_of(&decode(name, value)?).cloned())
-}
-
 /// The code blob that `entity` references, if it is an action with one.
 pub fn blob_of(entity: &Entity) -> Option<&CodeRef> {
     match entity {

@@ -197,14 +197,9 @@ impl Groups {
         }
     }
 
-    /// Writes to a shard without waiting. `tell` is called with the outcome on the Raft runtime, or inline if the op is
-    /// rejected immediately.
-    pub fn submit_shard(&self, shard: ShardId, op: ShardOp, tell: impl FnOnce(Outcome) + Send + 'static) {
-        self.submit_shard_as(shard, op, Priority::Awaited, tell);
-    }
-
-    /// Like [`Self::submit_shard`], in the queue of `priority`.
-    pub fn submit_shard_as(
+    /// Writes to a shard without waiting, in the queue of `priority`. `tell` is called with the outcome on the Raft runtime, or
+    /// inline if the op is rejected immediately.
+    pub fn submit_shard(
         &self,
         shard: ShardId,
         op: ShardOp,

@@ -240,7 +240,7 @@ impl Records {
         } else {
             let op = ShardOp::Finish(Arc::clone(&finish));
             let tell = move |outcome| this.ended(shard, finish, promised, place, outcome);
-            self.groups.submit_shard_as(shard, op, priority(promised), tell);
+            self.groups.submit_shard(shard, op, priority(promised), tell);
         }
     }
 
