@@ -107,6 +107,8 @@ parse_arguments() {
     esac
     shift
   done
+  # nextest exits with the status of the last iteration, so a stress run must end with its first failure.
+  if [[ " ${run_options[*]}" == *" --stress-"* ]]; then run_options+=(--fail-fast); fi
 }
 
 prepare_tests() {

@@ -35,7 +35,7 @@ fn only_the_run_gets_the_options_that_the_listing_lacks() {
     let outcome = run_filtered("protocol a", "-j 2 a --no-capture -p protocol --stress-count=3");
     let [list, run] = outcome.calls_of("cargo nextest")[..] else { panic!("{outcome:#?}") };
     assert!(list.ends_with("oneline a -p protocol"), "{list}");
-    assert!(run.ends_with("full -j 2 --no-capture --stress-count=3 a -p protocol"), "{run}");
+    assert!(run.ends_with("full -j 2 --no-capture --stress-count=3 --fail-fast a -p protocol"), "{run}");
 }
 
 #[test]
