@@ -15,7 +15,8 @@ use rocksdb::{DB, IteratorMode, WriteBatch, WriteOptions};
 
 use crate::{
     error::{OpenError, StoreError},
-    key_spaces::{CF_LOG, CF_STATE},
+    key_spaces::{CF_DEFAULT, CF_LOG, CF_STATE},
+    options::{self, Options},
     store::Store,
 };
 
@@ -25,6 +26,13 @@ pub const FIRST: u32 = FeatureLevel::FIRST.0;
 pub const NEWEST: u32 = FeatureLevel::NEWEST.0;
 /// Key in the `default` family.
 const KEY: &[u8] = b"data-version";
+
+/// The version of the closed database in `dir`, if it can be read. It changes nothing. Blocks.
+pub(crate) fn peek(dir: &Path) -> Option<u32> {
+    // With RocksDB's default options, a read-only opening crashes if the manifest tracks a WAL file.
+    let options = options::database(&Options::default(), options::DEFAULT_BACKGROUND_JOBS);
+    read(&DB::open_cf_for_read_only(&options, dir, [CF_DEFAULT], false).ok()?).ok()?
+}
 
 /// The version of an open database.
 pub(crate) struct DataVersion {

@@ -493,9 +493,8 @@ fn open_database(dir: &Path, options: &Options, background_jobs: u16) -> Result<
         let families = DB::list_cf(&database, dir).map_err(|error| open_error(dir, &error))?;
         if families.iter().any(|name| ![CF_DEFAULT, CF_LOG, CF_STATE].contains(&name.as_str())) {
             // Only a newer version has other families. A normal open would fail, so its version is read read-only.
-            let aside = DB::open_cf_for_read_only(&database, dir, [CF_DEFAULT], false);
-            let found = aside.ok().and_then(|db| data_version::read(&db).ok().flatten());
-            let found = found.filter(|found| *found > data_version::NEWEST).unwrap_or(data_version::NEWEST + 1);
+            let found = data_version::peek(dir).filter(|found| *found > data_version::NEWEST);
+            let found = found.unwrap_or(data_version::NEWEST + 1);
             return Err(OpenError::NewerVersion { dir: dir.to_owned(), found, known: data_version::NEWEST });
         }
     }

@@ -7,12 +7,10 @@ use std::{
 };
 
 use protocol::level::FeatureLevel;
-use rocksdb::DB;
 
 use crate::{
     data_version,
     error::OpenError,
-    key_spaces::CF_DEFAULT,
     space::RESERVE_FILE,
     store::{LOCK_FILE, lock},
 };
@@ -34,8 +32,7 @@ impl OldStore {
             return Ok(None);
         }
         let _lock = lock(dir)?;
-        let database = DB::open_cf_for_read_only(&rocksdb::Options::default(), dir, [CF_DEFAULT], false);
-        let version = database.ok().and_then(|database| data_version::read(&database).ok().flatten());
+        let version = data_version::peek(dir);
         let is_old = version.is_some_and(|version| FeatureLevel(version) < FeatureLevel::OLDEST_SERVED);
         Ok(is_old.then(|| Self { dir: dir.to_owned(), _lock }))
     }
@@ -63,4 +60,27 @@ impl OldStore {
 /// If there is no store.
 pub fn last_opening(dir: &Path) -> io::Result<String> {
     fs::read_to_string(dir.join("CURRENT"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Options, Store, key_spaces::CF_LOG};
+
+    #[test]
+    fn a_store_whose_manifest_tracks_a_wal_file_is_found_only_while_it_is_old() {
+        for (level, is_old) in [(FeatureLevel::FIRST, true), (FeatureLevel::OLDEST_SERVED, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let store = Store::open(dir.path(), Options::default()).unwrap();
+            store.raise_data_version(level).unwrap();
+            let (db, log) = (&store.inner.db, store.inner.db.cf_handle(CF_LOG).unwrap());
+            // The flush of one family closes the WAL file, which the other family still needs.
+            db.put("other", "value").unwrap();
+            db.put_cf(&log, "key", "value").unwrap();
+            db.flush_cf(&log).unwrap();
+            db.flush_wal(true).unwrap();
+            drop(store);
+            assert_eq!(OldStore::find(dir.path()).unwrap().is_some(), is_old);
+        }
+    }
 }
