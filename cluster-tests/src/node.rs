@@ -429,8 +429,11 @@ impl TestNode {
         self.folder.path().join("node.log")
     }
 
-    /// Everything the node has written to stdout and stderr.
+    /// Everything the node has written to stdout and stderr, with the lines that it has queued so far.
     pub fn log(&self) -> String {
+        if let Some(child) = &self.child {
+            proc::await_idle_thread(child.id().cast_signed(), "log-writer");
+        }
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
 

@@ -4,6 +4,8 @@ use std::{
     collections::{HashMap, HashSet},
     fs,
     path::Path,
+    thread::sleep,
+    time::{Duration, Instant},
 };
 
 use rustix::process::WaitOptions;
@@ -78,6 +80,17 @@ pub fn descendants(pid: i32) -> Vec<Process> {
         }
     }
     found
+}
+
+/// Waits while the thread `name` of `pid` runs or waits for a core or a disk, but for two seconds at most.
+pub fn await_idle_thread(pid: i32, name: &str) {
+    let stats = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let state = |stat: &Path| fs::read_to_string(stat).ok()?.split_once(&format!("({name}) "))?.1.chars().next();
+    let Some(stat) = stats.map(|thread| thread.path().join("stat")).find(|stat| state(stat).is_some()) else { return };
+    let deadline = Instant::now() + Duration::from_secs(2);
+    while matches!(state(&stat), Some('R' | 'D')) && Instant::now() < deadline {
+        sleep(Duration::from_millis(1));
+    }
 }
 
 /// Resident memory of one process, bytes; 0 if it is gone.
