@@ -166,7 +166,7 @@ fn values_of_the_state() {
     assert_eq!(behind, "record 030000000102000000000000000500000000000000");
     let value = SessionRecord { incarnation: 5, node_name: "n".to_owned(), open: true };
     assert_eq!(hex::encode(codec::encode(&value)), "01050000000000000001000000000000006e01");
-    let value = UnfinishedValue { namespace: name("ns"), owner: None, attempt: 2, started: Some(session()) };
+    let value = UnfinishedValue { started: Some(session()), ..UnfinishedValue::unstarted(name("ns"), None, 2) };
     assert_eq!(
         hex::encode(codec::encode(&value)),
         "0102000000000000006e7300020000000102000000000000000500000000000000"

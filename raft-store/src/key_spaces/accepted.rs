@@ -8,26 +8,24 @@ use serde::{Deserialize, Serialize};
 use super::define::{KeySpace, key_space};
 use crate::keys::{KeyReader, KeyWriter};
 
-/// Accepted work without its payload, so that starting it rewrites little.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Accepted work without its payload, so that starting it rewrites little. `legacy/unfinished.rs` encodes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnfinishedValue {
     pub namespace: EntityName,
     pub owner: Option<SessionId>,
     pub attempt: u32,
     pub started: Option<SessionId>,
+    /// Whether it waits for earlier work with its ordering key. It then has no owner, and is at attempt 0.
+    pub is_blocked: bool,
 }
 
 impl UnfinishedValue {
-    /// The `attempt` of blocked work. The stored format is released and has no field for that state.
-    const BLOCKED: u32 = u32::MAX;
-
-    /// Work that waits for earlier work with its ordering key.
-    pub fn blocked(namespace: EntityName) -> Self {
-        Self { namespace, owner: None, attempt: Self::BLOCKED, started: None }
+    pub fn unstarted(namespace: EntityName, owner: Option<SessionId>, attempt: u32) -> Self {
+        Self { namespace, owner, attempt, started: None, is_blocked: false }
     }
 
-    pub fn is_blocked(&self) -> bool {
-        self.attempt == Self::BLOCKED
+    pub fn blocked(namespace: EntityName) -> Self {
+        Self { is_blocked: true, ..Self::unstarted(namespace, None, 0) }
     }
 
     /// The session whose fencing affects the work: the one that started it, or else its owner.

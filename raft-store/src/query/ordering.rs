@@ -46,7 +46,7 @@ pub(crate) fn predecessor(
     id: ActivationId,
 ) -> Result<Option<Predecessor>, StoreError> {
     let unfinished = apply::get::<UnfinishedSpace>(state, &id)?;
-    if !unfinished.is_some_and(|work| work.is_blocked() && work.namespace == *namespace) {
+    if !unfinished.is_some_and(|work| work.is_blocked && work.namespace == *namespace) {
         return Ok(None);
     }
     predecessor_of(state, &entry_of(state, id)?)

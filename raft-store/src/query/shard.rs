@@ -518,7 +518,7 @@ impl ShardReader {
 }
 
 fn is_waiting(view: &StateView<'_>, id: &ActivationId, unfinished: &UnfinishedValue) -> Result<bool, StoreError> {
-    if unfinished.started.is_some() || unfinished.is_blocked() {
+    if unfinished.started.is_some() || unfinished.is_blocked {
         return Ok(false);
     }
     Ok(unfinished.owner.is_some() || retries::due_ms(view, id)?.is_none())
@@ -529,7 +529,7 @@ fn with_work(view: &StateView<'_>, id: ActivationId, unfinished: UnfinishedValue
         what: format!("accepted activation {id}"),
         cause: "its payload is missing".to_owned(),
     })?;
-    let UnfinishedValue { namespace, owner, attempt, started } = unfinished;
+    let UnfinishedValue { namespace, owner, attempt, started, .. } = unfinished;
     Ok(Unfinished { id, namespace, owner, attempt, started, work })
 }
 

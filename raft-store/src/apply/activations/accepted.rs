@@ -99,7 +99,7 @@ pub fn insert(
 ) -> Result<(), StoreError> {
     let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
     let started = started.then_some(owner);
-    let unfinished = UnfinishedValue { namespace: namespace.clone(), owner: Some(owner), attempt: 0, started };
+    let unfinished = UnfinishedValue { started, ..UnfinishedValue::unstarted(namespace.clone(), Some(owner), 0) };
     schedule(state, &id, unfinished, envelope::ordering(work), batch)?;
     store_payload(state, work, if_lost)
 }
@@ -145,7 +145,7 @@ pub fn unblock(
         _ => None,
     };
     let attempt = ordering::UNBLOCKED_ATTEMPT;
-    hold(state, &id, None, UnfinishedValue { namespace: namespace.clone(), owner, attempt, started: None });
+    hold(state, &id, None, UnfinishedValue::unstarted(namespace.clone(), owner, attempt));
     match owner {
         Some(owner) => batch.unblocked.push(UnblockedWork { id, owner, attempt }),
         None => batch.changes.push(ShardChange::TakenBack(id)),
@@ -195,7 +195,7 @@ pub fn assign(
             unfinished.attempt == attempt && unfinished.started.is_none() && unfinished.owner == Some(session);
         return Ok(if repeated { ShardReply::Assigned } else { ShardReply::NotAssigned });
     }
-    if unfinished.is_blocked() || retries::due_ms(state, id)?.is_some() {
+    if unfinished.is_blocked || retries::due_ms(state, id)?.is_some() {
         return Ok(ShardReply::NotAssigned);
     }
     hold(state, id, None, UnfinishedValue { owner: Some(session), ..unfinished });

@@ -102,7 +102,7 @@ fn schedule(
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
     let work = payloads::work(state, &id)?.ok_or_else(|| accepted::broken(&id, "a delay"))?;
-    let unowned = UnfinishedValue { namespace: namespace.clone(), owner: None, attempt: 0, started: None };
+    let unowned = UnfinishedValue::unstarted(namespace.clone(), None, 0);
     accepted::schedule(state, &id, unowned, None, batch)?;
     retries::register(state, namespace, id, &work)?;
     batch.changes.push(ShardChange::TakenBack(id));

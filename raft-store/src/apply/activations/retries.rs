@@ -162,7 +162,7 @@ pub fn schedule(
         }
         apply::put::<Parents>(state, &id, &parent);
     }
-    let unfinished = UnfinishedValue { namespace: if_lost.namespace.clone(), owner: None, attempt: 0, started: None };
+    let unfinished = UnfinishedValue::unstarted(if_lost.namespace.clone(), None, 0);
     accepted::schedule(state, &id, unfinished, terms, batch)?;
     payloads::store(state, &id, &work, &if_lost)?;
     tasks::begin(state, &if_lost);

@@ -105,7 +105,7 @@ impl<S: State> MapEditor<'_, S> {
             _ => None,
         };
         let id = self.map.next_activation(due_ms);
-        let unfinished = UnfinishedValue { namespace: self.map.namespace.clone(), owner, attempt, started: None };
+        let unfinished = UnfinishedValue::unstarted(self.map.namespace.clone(), owner, attempt);
         accepted::schedule(self.state, &id, unfinished, None, self.batch)?;
 
         let envelope = Envelope { ordering: None, terms: template.terms, work: Some(Work { input, ..template.work }) };

@@ -147,7 +147,7 @@ fn stored<S: KeySpace>(shard: &Shard) -> Vec<(S::Key, S::Value)> {
 
 /// The unfinished work that waits for no predecessor.
 fn unblocked(shard: &Shard) -> Vec<ActivationId> {
-    stored::<UnfinishedSpace>(shard).into_iter().filter(|(_, work)| !work.is_blocked()).map(|(id, _)| id).collect()
+    stored::<UnfinishedSpace>(shard).into_iter().filter(|(_, work)| !work.is_blocked).map(|(id, _)| id).collect()
 }
 
 fn next_attempt(shard: &Shard, failed: ActivationId) -> ActivationId {

@@ -153,7 +153,7 @@ fn with_dead_letters() -> Shard {
 }
 
 fn may_start(shard: &Shard, n: u64) -> bool {
-    shard.unfinished(id(n)).is_some_and(|run| !run.is_blocked())
+    shard.unfinished(id(n)).is_some_and(|run| !run.is_blocked)
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn stored_phases(shard: &Shard) -> BTreeMap<ActivationId, Phase> {
         let phase = match (work.started, work.owner) {
             (Some(session), _) => Phase::Started(session),
             (None, Some(owner)) => Phase::Owned(owner),
-            (None, None) if work.is_blocked() => Phase::Blocked,
+            (None, None) if work.is_blocked => Phase::Blocked,
             (None, None) if due_ms(&shard.state, &id).unwrap().is_some() => Phase::Backoff,
             (None, None) => Phase::Unowned,
         };
