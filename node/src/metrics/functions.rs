@@ -33,7 +33,7 @@ static FAMILIES: [Family; 9] = [
     }),
     (&functions::REFUSALS, |out, series| {
         let ([namespace, function, _], refusals) = (labels(series), Refusals::of(&series.counts));
-        Refusals::STATUSES.iter().zip(refusals.0).try_for_each(|(status, count)| {
+        refusals.by_status().try_for_each(|(status, count)| {
             ConstCounter::new(count).encode(out.encode_family(&[
                 namespace,
                 function,

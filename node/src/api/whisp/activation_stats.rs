@@ -104,9 +104,9 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
 }
 
 fn describe_refusals(mut rows: Vec<(Arc<str>, Refusals)>, limit: usize) -> Vec<RefusedRequests> {
-    rows.sort_by_key(|(_, refusals)| Reverse(refusals.0.iter().sum::<u64>()));
+    rows.sort_by_key(|(_, refusals)| Reverse(refusals.total()));
     let describe = |(name, refusals): (Arc<str>, Refusals)| {
-        let counts = Refusals::STATUSES.into_iter().zip(refusals.0).filter(|(_, count)| *count > 0);
+        let counts = refusals.by_status().filter(|(_, count)| *count > 0);
         RefusedRequests {
             name: name.to_string(),
             statuses: counts.map(|(status, count)| (status.to_string(), count)).collect(),
