@@ -1,5 +1,6 @@
 //! The key-value store of a namespace, which users know as its state. It lives in the namespace's shard.
 
+mod legacy;
 pub mod watch;
 pub mod writer;
 
@@ -19,8 +20,8 @@ pub const MAX_RECEIPTS: u64 = 1_000_000;
 /// Adobe's client needs a date for every key. This is the end of the year 9999.
 pub const NEVER_MS: u64 = 253_402_300_799_999;
 
-/// Changes of distinct keys, of which all or none are applied.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Changes of distinct keys, of which all or none are applied. `legacy.rs` encodes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
     pub namespace: EntityName,
     /// A repeated proposal gets the first one's outcome.
@@ -31,6 +32,7 @@ pub struct Write {
     /// How many [changes](watch::Event) in a row led to this write.
     pub depth: u8,
     pub changes: Vec<Change>,
+    pub writer: Option<writer::Writer>,
 }
 
 /// Identifies a request that its client may repeat through any node.
@@ -228,6 +230,7 @@ mod tests {
             max_bytes: 4,
             depth: 7,
             changes: vec![Change { key: "k".to_owned(), condition: Condition::Version(5), effect }],
+            writer: None,
         };
         let frozen = "01 16000000 01000000000000006e 0100000000000000 0200000000000000 0300000000000000 00 \
             0400000000000000 07 0100000000000000 01000000000000006b 030000000500000000000000 \

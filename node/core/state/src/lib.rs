@@ -24,7 +24,7 @@ use protocol::{
     command::{Origin, ShardOp, ShardReply},
     kv::{
         Answer, Applied, Change, Effect, Entry, MAX_RECEIPTS, Page, Read, Refusal, RequestId, Size, Write,
-        watch::MAX_DEPTH,
+        watch::MAX_DEPTH, writer::Writer,
     },
     peer::leader::{Found, Query},
 };
@@ -148,16 +148,17 @@ impl Kv {
         namespace: &EntityName,
         changes: Vec<Change>,
         request: Option<RequestId>,
+        writer: Option<Writer>,
         depth: u8,
     ) -> Result<Applied, KvError> {
         let weight = changes.iter().map(Change::weight).sum();
-        self.admit("write", namespace, weight, self.commit(namespace, changes, request, depth)).await
+        self.admit("write", namespace, weight, self.commit(namespace, changes, request, writer, depth)).await
     }
 
     /// Deletes those of `keys` that have expired when the write is applied.
     async fn reclaim(&self, namespace: &EntityName, keys: Vec<String>) -> Result<(), KvError> {
         let changes = keys.into_iter().map(|key| Change::unconditional(key, Effect::Check)).collect();
-        self.commit(namespace, changes, None, 0).await.map(drop)
+        self.commit(namespace, changes, None, None, 0).await.map(drop)
     }
 
     /// Runs `work` within the namespace's budget, and counts it.
@@ -217,6 +218,7 @@ impl Kv {
         namespace: &EntityName,
         changes: Vec<Change>,
         request: Option<RequestId>,
+        writer: Option<Writer>,
         depth: u8,
     ) -> Result<Applied, KvError> {
         let (shard, space) = (self.groups.shard_of(namespace), self.groups.store().space());
@@ -232,7 +234,8 @@ impl Kv {
         let max_bytes = if is_disk_low { 0 } else { self.max_size.bytes() };
         let session = self.groups.session().ok_or_else(|| ProposeError::NotLeader("no session".to_owned()))?;
         let origin = Origin { session, sequence: self.sequences[usize::from(shard.0)].fetch_add(1, Ordering::Relaxed) };
-        let write = Arc::new(Write { namespace: namespace.clone(), origin, request, max_bytes, depth, changes });
+        let write =
+            Arc::new(Write { namespace: namespace.clone(), origin, request, max_bytes, depth, changes, writer });
         let ShardReply::Kv(outcome) = self.groups.propose_shard(shard, ShardOp::Kv(Arc::clone(&write))).await? else {
             return Err(unexpected_reply());
         };

@@ -193,10 +193,10 @@ async fn batch(call: &Call, kv: &Kv, depth: u8, body: &mut Body) -> Result<HttpR
     Ok(respond::ok(&AppliedBatch { etag: etag(version), deleted, values: counters }))
 }
 
-async fn write(call: &Call, kv: &Kv, depth: u8, mut changes: Vec<Change>) -> Result<Applied, ApiError> {
+async fn write(call: &Call, kv: &Kv, depth: u8, changes: Vec<Change>) -> Result<Applied, ApiError> {
     let request = input::request_id(call, &changes)?;
-    changes.extend(input::writer_marker(call)?);
-    Ok(kv.write(&call.caller.namespace, changes, request, depth).await?)
+    let writer = input::writer(call)?;
+    Ok(kv.write(&call.caller.namespace, changes, request, writer, depth).await?)
 }
 
 /// The cursor is `k` and the last key, so that it is never the 0 that begins and ends a listing.
@@ -223,7 +223,7 @@ async fn delete_matching(call: &Call, kv: &Kv, depth: u8) -> Result<HttpResponse
         let page = kv.list(namespace, pattern, after).await.map_err(interrupted)?;
         if !page.keys.is_empty() {
             let changes = page.keys.into_iter().map(|key| Change::unconditional(key, Effect::Delete)).collect();
-            deleted += u64::from(kv.write(namespace, changes, None, depth).await.map_err(interrupted)?.deleted);
+            deleted += u64::from(kv.write(namespace, changes, None, None, depth).await.map_err(interrupted)?.deleted);
         }
         after = page.next;
         if after.is_none() {

@@ -10,7 +10,6 @@ use protocol::{
     kv::{
         Applied, Change, Effect, KEY_OVERHEAD_BYTES, Outcome, Refusal, Write,
         watch::{Event, MAX_DEPTH, Operation},
-        writer::NumberedWrite,
     },
 };
 
@@ -29,8 +28,8 @@ const MAX_SHORT_VALUE: usize = 512;
 /// Adds the feeds whose change logs grow to `batch`.
 pub fn apply(state: &mut impl State, now_ms: u64, write: &Write, batch: &mut Batch) -> Result<Outcome, StoreError> {
     let namespace = &write.namespace;
-    let numbered: Option<NumberedWrite<'_>> = match NumberedWrite::of(write) {
-        Some(numbered) if super::rules(state)?.follows_writers => Some(numbered),
+    let writer = match &write.writer {
+        Some(writer) if super::rules(state)?.follows_writers => Some(writer),
         _ => None,
     };
     let before = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();
@@ -38,8 +37,8 @@ pub fn apply(state: &mut impl State, now_ms: u64, write: &Write, batch: &mut Bat
     let latest_ms = now_ms.saturating_add(batch.clock_spread_ms);
     let mut table =
         Table { state, namespace, now_ms, latest_ms, summary: before, watches, depth, appended: &mut batch.appended };
-    let outcome = match (write.request, numbered) {
-        (Some(request), Some(numbered)) => table.write_numbered(write, request, numbered)?,
+    let outcome = match (write.request, writer) {
+        (Some(request), Some(writer)) => table.write_numbered(write, request, writer)?,
         (Some(request), None) => table.once_per_proposal(write.origin, |table| table.write_once(write, request))?,
         (None, _) => table.once_per_proposal(write.origin, |table| table.write(&write.changes, write.max_bytes))?,
     };

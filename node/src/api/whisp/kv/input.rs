@@ -4,7 +4,7 @@ use actix_web::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use protocol::{
     ByteSize, codec,
-    kv::{Change, Condition, Effect, MAX_VALUE_BYTES, RequestId, check_key, writer},
+    kv::{Change, Condition, Effect, MAX_VALUE_BYTES, RequestId, check_key, writer::Writer},
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -91,8 +91,7 @@ pub(super) fn request_id(call: &Call, changes: &[Change]) -> Result<Option<Reque
     }))
 }
 
-/// The change that names the request's [`writer`], if it has one.
-pub(super) fn writer_marker(call: &Call) -> Result<Option<Change>, ApiError> {
+pub(super) fn writer(call: &Call) -> Result<Option<Writer>, ApiError> {
     let mut modes = call.headers().get_all(IDEMPOTENCY_MODE);
     let Some(mode) = modes.next() else { return Ok(None) };
     if mode != "sequential" || modes.next().is_some() {
@@ -106,7 +105,7 @@ pub(super) fn writer_marker(call: &Call) -> Result<Option<Change>, ApiError> {
              {MAX_WRITER_LENGTH} characters, a dot and an unsigned 64-bit integer."
         )));
     };
-    Ok(Some(writer::marker(name, number)))
+    Ok(Some(Writer { name: name.to_owned(), number }))
 }
 
 fn split_sequential_key(key: &str) -> Option<(&str, u64)> {

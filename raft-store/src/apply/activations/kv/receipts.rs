@@ -7,7 +7,7 @@ use bytes::Bytes;
 use protocol::{
     codec,
     command::Origin,
-    kv::{MAX_RECEIPTS, Outcome, RECEIPT_TTL_MS, Refusal, RequestId, Write, writer::NumberedWrite},
+    kv::{MAX_RECEIPTS, Outcome, RECEIPT_TTL_MS, Refusal, RequestId, Write, writer::Writer},
 };
 use serde::de::DeserializeOwned;
 
@@ -43,20 +43,20 @@ impl<S: State> Table<'_, S> {
         &mut self,
         write: &Write,
         request: RequestId,
-        numbered: NumberedWrite<'_>,
+        writer: &Writer,
     ) -> Result<Outcome, StoreError> {
-        let key: &str = numbered.receipt_key;
+        let key: &str = &writer.receipt_key();
         // An expired receipt counts until the sweep deletes it, so a leader with a fast clock repeats no write.
         let Some(head) = apply::get::<KvHeads>(self.state, &(self.namespace.clone(), key.to_owned()))? else {
-            return self.once_per_proposal(write.origin, |table| table.add_writer(write, request, numbered));
+            return self.once_per_proposal(write.origin, |table| table.add_writer(write, request, writer));
         };
         // The receipt also recognizes a repeated proposal. It takes the place of the ring buffer, and so the write costs
         // as many reads and writes as one without an idempotency key.
         let last: KvWriterReceipt = self.read_receipt(key, head.clone())?;
-        if numbered.number < last.number {
+        if writer.number < last.number {
             return Ok(Err(Refusal::Superseded));
         }
-        if numbered.number == last.number {
+        if writer.number == last.number {
             if request.fingerprint != last.fingerprint {
                 return Ok(Err(Refusal::Mismatch));
             }
@@ -64,23 +64,18 @@ impl<S: State> Table<'_, S> {
                 return Ok(last.outcome);
             }
         }
-        let (outcome, receipt) = self.write_with_receipt(write, request, numbered)?;
+        let (outcome, receipt) = self.write_with_receipt(write, request, writer)?;
         self.replace_receipt(key, &head, receipt);
         Ok(outcome)
     }
 
-    fn add_writer(
-        &mut self,
-        write: &Write,
-        request: RequestId,
-        numbered: NumberedWrite<'_>,
-    ) -> Result<Outcome, StoreError> {
+    fn add_writer(&mut self, write: &Write, request: RequestId, writer: &Writer) -> Result<Outcome, StoreError> {
         // An earlier attempt may have been applied below feature level 4.
         if let Some(outcome) = self.replay_or_refuse(&receipt_key(request), request)? {
             return Ok(outcome);
         }
-        let (outcome, receipt) = self.write_with_receipt(write, request, numbered)?;
-        self.insert(numbered.receipt_key, receipt, self.expiry(Some(WRITER_TTL_MS)));
+        let (outcome, receipt) = self.write_with_receipt(write, request, writer)?;
+        self.insert(&writer.receipt_key(), receipt, self.expiry(Some(WRITER_TTL_MS)));
         Ok(outcome)
     }
 
@@ -89,13 +84,13 @@ impl<S: State> Table<'_, S> {
         &mut self,
         write: &Write,
         request: RequestId,
-        numbered: NumberedWrite<'_>,
+        writer: &Writer,
     ) -> Result<(Outcome, Bytes), StoreError> {
         let receipt = KvWriterReceipt {
-            number: numbered.number,
+            number: writer.number,
             fingerprint: request.fingerprint,
             origin: write.origin,
-            outcome: self.write(numbered.changes, write.max_bytes)?,
+            outcome: self.write(&write.changes, write.max_bytes)?,
         };
         let encoded: Bytes = codec::encode(&receipt).into();
         Ok((receipt.outcome, encoded))

@@ -15,7 +15,8 @@ use crate::key_spaces::{Forgotten, KvOutcomes, KvSummaries, Level};
 
 fn write(session: SessionId, sequence: u64) -> ShardOp {
     let origin = Origin { session, sequence };
-    let write = Write { namespace: namespace(), origin, request: None, max_bytes: 0, depth: 0, changes: vec![] };
+    let write =
+        Write { namespace: namespace(), origin, request: None, max_bytes: 0, depth: 0, changes: vec![], writer: None };
     ShardOp::Kv(Arc::new(write))
 }
 

@@ -30,7 +30,8 @@ fn put(sequence: u64, request: Option<RequestId>) -> ShardOp {
     let effect = Effect::Put { value: "v".into(), ttl_ms: Some(sequence * HOUR) };
     let changes = vec![Change::unconditional(sequence.to_string(), effect)];
     let origin = Origin { session: session(1, 1), sequence };
-    ShardOp::Kv(Arc::new(Write { namespace: namespace(), origin, request, max_bytes: u64::MAX, depth: 0, changes }))
+    let write = Write { namespace: namespace(), origin, request, max_bytes: u64::MAX, depth: 0, changes, writer: None };
+    ShardOp::Kv(Arc::new(write))
 }
 
 #[test]

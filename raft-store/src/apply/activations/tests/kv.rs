@@ -28,7 +28,7 @@ impl Store {
     fn proposal(&mut self, changes: Vec<Change>) -> Write {
         self.sequence += 1;
         let origin = Origin { session: session(1, 1), sequence: self.sequence };
-        Write { namespace: namespace(), origin, request: None, max_bytes: u64::MAX, depth: 0, changes }
+        Write { namespace: namespace(), origin, request: None, max_bytes: u64::MAX, depth: 0, changes, writer: None }
     }
 
     fn apply(&mut self, write: &Write) -> Outcome {

@@ -1,7 +1,7 @@
 //! Writers, which have one receipt for all their writes.
 
 use protocol::{
-    kv::{MAX_RECEIPTS, writer},
+    kv::{MAX_RECEIPTS, writer::Writer},
     level::FeatureLevel,
 };
 
@@ -24,7 +24,8 @@ impl Store {
     /// A new proposal of an increment, which is write `number` of the writer `name`.
     fn attempt(&mut self, name: char, number: u64) -> Write {
         let request = Some(RequestId { digest: (u128::from(name) << 64) | u128::from(number), fingerprint: 9 });
-        Write { request, ..self.proposal(vec![increment(1), writer::marker(&name.to_string(), number)]) }
+        let writer = Some(Writer { name: name.to_string(), number });
+        Write { request, writer, ..self.proposal(vec![increment(1)]) }
     }
 
     fn sum_after(&mut self, name: char, number: u64) -> Result<i64, Refusal> {
@@ -124,7 +125,7 @@ fn below_level_four_a_writer_stores_what_other_clients_store() {
     for number in [1, 2, 1, 3] {
         let mut write: Write = marked.attempt('a', number);
         let outcome: Outcome = marked.apply(&write);
-        write.changes.pop();
+        write.writer = None;
         assert_eq!(unmarked.apply(&write), outcome);
     }
     assert_eq!(marked.state, unmarked.state);
