@@ -34,13 +34,29 @@ pub enum PurgeOp {
 /// What a shard holds of a namespace besides records, unfinished work, dead letters and feeds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remainder {
-    /// The number of days that have usage totals.
-    pub usage_days: u64,
+    pub history: CallHistory,
     /// The number of days that have totals or responses of gateway calls.
     pub api_usage_days: u64,
     pub idempotency_keys: u64,
     pub kv_keys: u64,
     pub kv_version: u64,
+}
+
+/// How much is left of a namespace's usage totals and counts of calls.
+///
+/// The frozen reply has one number for both, so a reader cannot tell them apart.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallHistory(u64);
+
+impl CallHistory {
+    pub fn new(usage_days: u64, has_call_counts: bool) -> Self {
+        Self(usage_days.max(u64::from(has_call_counts)))
+    }
+
+    /// The number of days with usage totals, or 1 if only counts of calls are left.
+    pub fn days(self) -> u64 {
+        self.0
+    }
 }
 
 #[cfg(test)]
@@ -62,7 +78,7 @@ mod tests {
             encode(&ShardReply::Purged { more: true }),
             encode(&Query::Remainder { namespace: namespace() }),
             encode(&Found::Remainder(Remainder {
-                usage_days: 1,
+                history: CallHistory::new(0, true),
                 api_usage_days: 2,
                 idempotency_keys: 3,
                 kv_keys: 4,

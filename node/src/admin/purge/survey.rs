@@ -186,7 +186,7 @@ impl Survey {
         self.removable("activation_records", records);
         let remainder = remainder(admin, &namespace).await?;
         self.removable("state_keys", remainder.kv_keys);
-        self.removable("usage_days", remainder.usage_days);
+        self.removable("usage_days", remainder.history.days());
         self.removable("gateway_usage_days", remainder.api_usage_days);
         self.removable("idempotency_keys", remainder.idempotency_keys);
         Ok(())

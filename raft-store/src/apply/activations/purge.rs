@@ -4,7 +4,7 @@ use protocol::{
     ActivationId, EntityName,
     call_stats::Period,
     command::ShardReply,
-    purge::{PurgeOp, Remainder},
+    purge::{CallHistory, PurgeOp, Remainder},
 };
 
 use super::{Batch, buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, output_sizes, records};
@@ -38,10 +38,9 @@ pub fn apply(state: &mut impl State, op: &PurgeOp, batch: &mut Batch) -> Result<
 
 pub fn remainder(state: &impl ReadState, namespace: &EntityName) -> Result<Remainder, StoreError> {
     let kv = apply::get::<KvSummaries>(state, namespace)?.unwrap_or_default();
-    // The reply is frozen, so the counts of calls are part of the usage.
     let has_counts = apply::get::<CalleeCounts>(state, namespace)?.is_some();
     Ok(Remainder {
-        usage_days: (usage(state, namespace)?.len() as u64).max(has_counts.into()),
+        history: CallHistory::new(usage(state, namespace)?.len() as u64, has_counts),
         api_usage_days: api_usage(state, namespace)?.len() as u64,
         idempotency_keys: u64::from(apply::get::<KeyCounts>(state, namespace)?.unwrap_or(0)) + kv.size.receipts,
         kv_keys: kv.size.keys,

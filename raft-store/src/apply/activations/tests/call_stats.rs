@@ -141,7 +141,7 @@ fn a_purge_deletes_the_counts_of_one_namespace() {
     shard.run(&batch(1, (0..100).map(|minute| call("a", NOW - minute * 60_000))));
     shard.run(&batch(2, [Activation { namespace: other.clone(), ..call("a", NOW) }]));
     let purge = |shard: &mut Shard, namespace: EntityName| {
-        assert_eq!(crate::apply::activations::purge::remainder(&shard.state, &namespace).unwrap().usage_days, 1);
+        assert_eq!(crate::apply::activations::purge::remainder(&shard.state, &namespace).unwrap().history.days(), 1);
         let op = ShardOp::Purge(Arc::new(PurgeOp::Remainder { namespace }));
         while shard.run(&op) == (ShardReply::Purged { more: true }) {}
     };

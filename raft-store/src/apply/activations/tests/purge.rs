@@ -6,7 +6,7 @@ use protocol::{
     api_usage::{ApiCalls, CallBatchId, CallTotals, MINUTE_MS},
     idempotency::{Fingerprint, KeyClaim, KeyDigest, Keyed},
     level::FeatureLevel,
-    purge::{PurgeOp, Remainder},
+    purge::{CallHistory, PurgeOp, Remainder},
     usage::{AddUsage, BatchId, Totals, UsageKey},
 };
 
@@ -64,12 +64,22 @@ fn a_purge_works_in_batches_and_leaves_only_ids_and_other_namespaces() {
     assert_eq!([0..600, 500..1036].map(|numbers| shard.run(&purge_records(numbers))), [DONE; 2]);
     assert_eq!(
         left(&shard),
-        Remainder { usage_days: 1030, api_usage_days: 1, idempotency_keys: 1030, ..Remainder::default() }
+        Remainder {
+            history: CallHistory::new(1030, false),
+            api_usage_days: 1,
+            idempotency_keys: 1030,
+            ..Remainder::default()
+        }
     );
     assert_eq!(shard.run(&purge_remainder()), ShardReply::Purged { more: true });
     assert_eq!(
         left(&shard),
-        Remainder { usage_days: 966, api_usage_days: 0, idempotency_keys: 6, ..Remainder::default() }
+        Remainder {
+            history: CallHistory::new(966, false),
+            api_usage_days: 0,
+            idempotency_keys: 6,
+            ..Remainder::default()
+        }
     );
     assert_eq!((0..99).position(|_| shard.run(&purge_remainder()) == DONE), Some(15));
 
