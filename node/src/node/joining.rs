@@ -193,8 +193,8 @@ pub(super) async fn join(
     let members = members(config, &groups, &address, api_addr, raft).await?;
     let state = (clocks.clone(), groups.clone(), members.clone());
     loops::CLOCK_MONITOR.spawn(raft.handle(), state, |(clocks, groups, members)| clocks.run(groups, members));
-    let (is_drained, disk_short) = (store.is_drained()?, store.space().was_short());
-    members.publish(NodeLoad { draining: is_drained, disk_short, ..NodeLoad::default() });
+    let (is_drained, impaired) = (store.is_drained()?, store.space().was_short());
+    members.publish(NodeLoad { draining: is_drained, impaired, ..NodeLoad::default() });
     let draining = Arc::new(AtomicBool::new(is_drained));
     let works = {
         let (members, draining, store) = (members.clone(), Arc::clone(&draining), store.clone());

@@ -20,8 +20,9 @@ pub struct NodeLoad {
     pub idle: Vec<u32>,
     /// Whether the node is draining, and so takes no new work.
     pub draining: bool,
-    /// Whether its disk is almost full. The node then leads no group that another node can lead.
-    pub disk_short: bool,
+    /// Whether a fault keeps it from taking work: a nearly full disk, packet loss, a wrong clock or bad health. The node
+    /// then leads no group that another node can lead.
+    pub impaired: bool,
 }
 
 impl NodeLoad {
@@ -30,7 +31,7 @@ impl NodeLoad {
 
     /// Whether the node may be given activations and leadership.
     pub fn takes_work(&self) -> bool {
-        !self.draining && !self.disk_short
+        !self.draining && !self.impaired
     }
 
     pub fn has_idle(&self, key: u32) -> bool {
@@ -125,7 +126,7 @@ mod tests {
                 memory_reclaimable_mb: 8,
                 idle: vec![9],
                 draining: true,
-                disk_short: false,
+                impaired: false,
             },
         };
         let hex = hex::encode(codec::encode(&news));

@@ -165,12 +165,11 @@ impl Forwarder {
 
     /// Completes the load of the `pools` with the state of the node.
     pub fn node_load(&self, pools: NodeLoad) -> NodeLoad {
-        // The format is frozen, so lossy links use the flag that has the right effect: no work and no leadership.
-        let disk_short = self.context.is_impaired();
+        let impaired = self.context.is_impaired();
         // Workers mostly wait, so they are no load. A drain waits for them, though.
         let draining = self.context.is_draining();
         let workers = if draining { 0 } else { self.worker_leases.load(Ordering::Relaxed) as u32 };
-        NodeLoad { running: pools.running.saturating_sub(workers), cores: self.cores, draining, disk_short, ..pools }
+        NodeLoad { running: pools.running.saturating_sub(workers), cores: self.cores, draining, impaired, ..pools }
     }
 
     fn placement_request(&self, work: &AcceptedWork, action: &ResolvedAction) -> PlacementRequest {

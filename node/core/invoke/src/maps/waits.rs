@@ -47,7 +47,7 @@ impl NodeView {
         Self {
             running: running.collect(),
             reasons,
-            has_disk_shortage: is_short || live.iter().any(|peer| peer.load.disk_short),
+            has_disk_shortage: is_short || live.iter().any(|peer| context.members.conditions(peer.node).is_disk_short),
             has_taker: !is_short && !context.is_draining() || live.iter().any(|peer| peer.load.takes_work()),
         }
     }
@@ -62,7 +62,7 @@ impl NodeView {
         match self.reasons.of_activation(action) {
             _ if !self.running.is_empty() => None,
             _ if !self.has_taker && self.has_disk_shortage => Some("No node takes work, for lack of disk space."),
-            _ if !self.has_taker => Some("No node takes work, because all are drained."),
+            _ if !self.has_taker => Some("No node takes work, because all are drained or unhealthy."),
             reason => reason,
         }
     }
