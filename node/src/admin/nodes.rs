@@ -17,10 +17,7 @@ use whisp_admin_api::{
 use whisp_cluster::{
     health::DiskState,
     membership::{TableError, reconciler, removal::Removal},
-    raft::{
-        Groups,
-        consistency::{CompareError, Compared},
-    },
+    raft::{Groups, consistency::Compared},
     roster::Roster,
 };
 use whisp_invoke::Invoker;
@@ -44,8 +41,6 @@ pub enum NodesError {
     #[error(transparent)]
     Table(#[from] TableError),
     #[error(transparent)]
-    Compare(#[from] CompareError),
-    #[error(transparent)]
     Store(#[from] StoreError),
 }
 
@@ -54,7 +49,7 @@ impl NodesError {
     pub fn is_askers(&self) -> bool {
         match self {
             Self::Unknown(_) | Self::Ambiguous(..) => true,
-            Self::Unreachable(..) | Self::Compare(_) | Self::Store(_) => false,
+            Self::Unreachable(..) | Self::Store(_) => false,
             Self::Table(error) => !matches!(error, TableError::Propose(_) | TableError::Unreadable(_)),
         }
     }
@@ -214,7 +209,7 @@ impl Nodes {
     /// Compares the replicas of every group.
     ///
     /// # Errors
-    /// [`NodesError::Compare`] if nothing was compared.
+    /// [`NodesError::Table`] if nothing was compared.
     pub async fn compare_replicas(&self, how: &CompareReplicas) -> Result<Vec<Compared>, NodesError> {
         Ok(self.groups.compare_replicas(how.timeout()).await?)
     }

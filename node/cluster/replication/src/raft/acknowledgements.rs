@@ -15,7 +15,7 @@ use protocol::{
 };
 use raft_store::GroupId;
 use serde::{Deserialize, Serialize};
-use whisp_transport::peers::{PeerError, Peers};
+use whisp_transport::peers::Peers;
 
 use self::transfers::Transfers;
 
@@ -28,7 +28,7 @@ pub(crate) struct Acknowledged {
     pub index: u64,
 }
 
-/// Sent to a follower that has denied having such an entry. Binaries before level 4 do not serve this call.
+/// Sent to a follower that has denied having such an entry.
 impl PeerCall for Acknowledged {
     const CALL: Call = Call::ACKNOWLEDGED;
     /// Whether the follower has lost the entry, and therefore exits.
@@ -68,7 +68,7 @@ impl Acknowledgements {
     pub async fn challenge(self, peers: Peers, node: NodeId, group: GroupId, index: u64) {
         match peers.call(node, &Acknowledged { group: group.number(), index }, CHALLENGE_TIMEOUT).await {
             Ok(true) => tracing::warn!(%group, %node, "follower has lost entries and exits"),
-            Ok(false) | Err(PeerError::Unserved(_)) => {
+            Ok(false) => {
                 tracing::info!(%group, %node, "sending a follower entries that it had before");
                 self.indexes.lock().remove(&(node, group));
             }

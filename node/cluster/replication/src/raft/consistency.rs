@@ -17,7 +17,6 @@ use protocol::{
 use raft_store::{GroupId, Raft};
 pub use whisp_admin_api::{Compared, Replica, Verdict};
 use whisp_base::{backoff::Backoff, task::boxed};
-use whisp_transport::peers::PeerError;
 
 use super::{
     Groups, ProposeError,
@@ -35,16 +34,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Backoff between polls for a pending checksum.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
-
-/// Why nothing was compared.
-#[derive(Debug, thiserror::Error)]
-pub enum CompareError {
-    #[error(transparent)]
-    Table(#[from] TableError),
-    /// The node's groups would halt on the unknown checksum command.
-    #[error("verification not started: node {0} cannot compute checksums; it is starting or runs an older version")]
-    Unserved(String),
-}
 
 fn verdict_of(replicas: &[Replica]) -> Verdict {
     let mut sums = replicas.iter().filter_map(|replica| replica.sum);
@@ -109,27 +98,13 @@ impl Groups {
     /// `within` that time counts as unresponsive.
     ///
     /// # Errors
-    /// [`CompareError`].
+    /// [`TableError::Unreadable`].
     #[boxed]
-    pub async fn compare_replicas(&self, within: Duration) -> Result<Vec<Compared>, CompareError> {
+    pub async fn compare_replicas(&self, within: Duration) -> Result<Vec<Compared>, TableError> {
         let table = self.node_table()?.value;
-        self.expect_known(&table).await?;
         let deadline = Instant::now() + within;
         let groups = std::iter::once(None).chain(self.shards().map(Some));
         Ok(join_all(groups.map(|shard| self.compare(shard, &table, deadline))).await)
-    }
-
-    /// Checks that every reachable node supports checksums. Offline nodes are assumed to restart with the same version.
-    async fn expect_known(&self, table: &NodeTable) -> Result<(), CompareError> {
-        let question = GetChecksum { shard: None, index: 0 };
-        let others = table.members().filter(|entry| entry.node != self.node());
-        let asked = others.map(|entry| async {
-            match self.peers().call(entry.node, &question, ANSWER_TIMEOUT).await {
-                Err(PeerError::Unserved(_)) => Err(CompareError::Unserved(entry.name.clone())),
-                _ => Ok(()),
-            }
-        });
-        join_all(asked).await.into_iter().collect()
     }
 
     async fn compare(&self, shard: Option<ShardId>, table: &NodeTable, deadline: Instant) -> Compared {

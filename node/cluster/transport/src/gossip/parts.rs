@@ -1,7 +1,6 @@
 //! Splits large messages into datagrams that need no IP fragments, which many networks drop. No I/O, no clock.
 //!
-//! Releases before 0.7.0 read only whole messages. Later ones append [`READS_PARTS`] to each message, which chitchat
-//! ignores, and get parts only once they have sent it.
+//! Release 0.7.0 sends parts only to a peer that appends [`READS_PARTS`] to its messages, which chitchat ignores.
 
 use std::{collections::HashMap, net::SocketAddr};
 
@@ -24,29 +23,19 @@ pub(super) struct MessageParts {
 
 #[derive(Default)]
 struct Peer {
-    /// This is unknown until a whole message has arrived.
-    reads_parts: Option<bool>,
     /// The number of the message that is arriving, and its parts so far.
     number: u8,
     parts: Vec<Option<Vec<u8>>>,
 }
 
 impl MessageParts {
-    /// The datagrams that carry `message` to a peer. One of an unknown release gets both forms.
-    pub fn split(&mut self, mut message: Vec<u8>, to: SocketAddr) -> Vec<Vec<u8>> {
+    /// The datagrams that carry `message`.
+    pub fn split(&mut self, mut message: Vec<u8>) -> Vec<Vec<u8>> {
         message.push(READS_PARTS);
-        let reads_parts: Option<bool> = self.peers.get(&to).and_then(|peer| peer.reads_parts);
         let Ok(count @ 2..) = u8::try_from(message.len().div_ceil(MAX_PART)) else { return vec![message] };
-        if reads_parts == Some(false) {
-            return vec![message];
-        }
         self.last_number = self.last_number.wrapping_add(1);
         let part = |(bytes, index): (&[u8], u8)| [&MAGIC, &[self.last_number, index, count][..], bytes].concat();
-        let mut datagrams: Vec<Vec<u8>> = message.chunks(MAX_PART).zip(0..count).map(part).collect();
-        if reads_parts.is_none() {
-            datagrams.push(message);
-        }
-        datagrams
+        message.chunks(MAX_PART).zip(0..count).map(part).collect()
     }
 
     /// Returns whether `datagram` now holds a whole message. The loss of one part loses its message.
@@ -67,11 +56,6 @@ impl MessageParts {
         true
     }
 
-    /// Learns from the bytes that followed a peer's message which form it reads.
-    pub fn note_trailer(&mut self, trailer: &[u8], from: SocketAddr) {
-        self.peer(from).reads_parts = Some(trailer.first() == Some(&READS_PARTS));
-    }
-
     fn peer(&mut self, address: SocketAddr) -> &mut Peer {
         if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&address) {
             self.peers.clear();
@@ -86,12 +70,6 @@ mod tests {
 
     const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 
-    fn sender(trailer: Option<&[u8]>) -> MessageParts {
-        let mut parts = MessageParts::default();
-        trailer.into_iter().for_each(|trailer| parts.note_trailer(trailer, PEER));
-        parts
-    }
-
     fn receive(datagrams: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
         let mut parts = MessageParts::default();
         datagrams.into_iter().filter_map(|mut datagram| parts.join(&mut datagram, PEER).then_some(datagram)).collect()
@@ -101,23 +79,16 @@ mod tests {
     fn a_message_of_any_size_arrives_in_small_datagrams_of_any_order() {
         for size in [1, MAX_PART - 1, MAX_PART, 2 * MAX_PART, 65_507] {
             let message: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
-            let datagrams = sender(Some(&[READS_PARTS])).split(message.clone(), PEER);
+            let datagrams = MessageParts::default().split(message.clone());
             assert!(datagrams.iter().all(|datagram| datagram.len() <= MAX_DATAGRAM));
             assert_eq!(receive(datagrams.into_iter().rev()), [[message, vec![READS_PARTS]].concat()]);
         }
     }
 
     #[test]
-    fn an_older_release_gets_whole_messages_and_an_unknown_one_both_forms() {
-        let sizes = |trailer| Vec::from_iter(sender(trailer).split(vec![0; 1500], PEER).iter().map(Vec::len));
-        assert_eq!(sizes(Some(&[])), [1501]);
-        assert_eq!(sizes(None), [1190, 321, 1501]);
-    }
-
-    #[test]
     fn parts_of_different_messages_are_never_joined() {
-        let mut parts = sender(Some(&[READS_PARTS]));
-        let [first, second, third] = [1, 2, 3].map(|byte| parts.split(vec![byte; 1500], PEER));
+        let mut parts = MessageParts::default();
+        let [first, second, third] = [1, 2, 3].map(|byte| parts.split(vec![byte; 1500]));
         let malformed = [b"WP\x01\x05\x02".to_vec(), b"WP\x01\x00\x00".to_vec()];
         let arrived = [first[0].clone(), second[1].clone()].into_iter().chain(malformed).chain(third);
         assert_eq!(receive(arrived), [[vec![3; 1500], vec![READS_PARTS]].concat()]);

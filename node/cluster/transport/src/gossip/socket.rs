@@ -83,7 +83,7 @@ impl Socket for MessageSocket {
         }
         let message = message.serialize_to_vec();
         let message = self.living.tell(&message, Instant::now()).unwrap_or(message);
-        for datagram in self.parts.split(message, to) {
+        for datagram in self.parts.split(message) {
             if let Err(error) = self.wire.send(&datagram, to).await {
                 tracing::debug!(%to, %error, "failed to send gossip message");
             }
@@ -95,7 +95,7 @@ impl Socket for MessageSocket {
         loop {
             match self.wire.recv(&mut self.datagram).await {
                 Ok(from) if !self.parts.join(&mut self.datagram, from) => {}
-                Ok(from) => match self.read(from) {
+                Ok(from) => match self.read() {
                     Some(message) => {
                         self.detect_loss(from, &message);
                         return Ok((from, message));
@@ -121,11 +121,9 @@ impl MessageSocket {
         }
     }
 
-    fn read(&mut self, from: SocketAddr) -> Option<ChitchatMessage> {
+    fn read(&mut self) -> Option<ChitchatMessage> {
         let completed = self.living.hear(&self.datagram);
         let mut bytes: &[u8] = completed.as_deref().unwrap_or(&self.datagram);
-        let message = ChitchatMessage::deserialize(&mut bytes).ok()?;
-        self.parts.note_trailer(bytes, from);
-        Some(message)
+        ChitchatMessage::deserialize(&mut bytes).ok()
     }
 }
