@@ -31,7 +31,7 @@ const MAX_TEXT: usize = 4096;
 #[serde(deny_unknown_fields)]
 pub struct App {
     pub form: Form,
-    /// A [`Form::Server`] that has only workers and tasks. It needs feature level 4. It is not among the [`processes`],
+    /// A [`Form::Server`] that has only workers and tasks. From feature level 4. It is not among the [`processes`],
     /// which a client of release 0.3.0 keeps when it deploys a server.
     #[serde(default, rename = "noWeb", skip_serializing_if = "std::ops::Not::not")]
     pub no_web: bool,

@@ -31,7 +31,7 @@ pub struct BuildRecord {
     /// From feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layer: Option<DependencyLayer>,
-    /// Downloaded ones need feature level 4.
+    /// Downloaded ones exist from feature level 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub toolchains: Vec<PinnedToolchain>,
     /// Variables of the containers, which the user's own replace.

@@ -56,9 +56,9 @@ pub enum CallType {
     Task,
     /// The runs of its conductor count as a function of the same name.
     Composition,
-    /// An event that an active rule has dropped, under the name of its trigger. It needs feature level 7.
+    /// An event that an active rule has dropped, under the name of its trigger. From feature level 7.
     Trigger,
-    /// Requests for a web action that were [refused](Refusals), and so are no calls. It needs feature level 7.
+    /// Requests for a web action that were [refused](Refusals), and so are no calls. From feature level 7.
     Refusal,
 }
 

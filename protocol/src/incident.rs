@@ -1,4 +1,4 @@
-//! Incidents: what is failing in a namespace, and when its people are told. They need feature level 5.
+//! Incidents: what is failing in a namespace, and when its people are told. From feature level 5.
 //!
 //! A shard keeps one [`Incident`] for each [`IncidentKey`]. When one is due, the shard appends a [`Notice`] to the
 //! namespace's log, from which feeds and notification targets read. Replicas must agree on all constants here.

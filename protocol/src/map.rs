@@ -1,4 +1,4 @@
-//! Maps: one action run over many inputs. They need feature level 5.
+//! Maps: one action run over many inputs. From feature level 5.
 //!
 //! A map, its inputs and their outcomes are in the namespace's shard. An *item* is one call, with one input or a batch.
 //! `apply` derives it from a [`WorkTemplate`] when the map's window has room. Replicas must agree on all constants here.

@@ -1,4 +1,4 @@
-//! Tasks: accepted work that runs a shell command in a version of an app. They need feature level 4.
+//! Tasks: accepted work that runs a shell command in a version of an app. From feature level 4.
 
 use std::sync::Arc;
 

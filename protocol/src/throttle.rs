@@ -73,7 +73,7 @@ pub enum Counter {
     Fires(String),
     /// Invocations that are admitted, and neither answered nor accepted yet.
     InFlight(EntityName),
-    /// The admitted invocations of all keys in the current minute. From feature level 6.
+    /// The admitted invocations of all keys in the current minute.
     Calls(EntityName),
 }
 

@@ -22,7 +22,6 @@ pub(super) enum MessageFormat {
     Slack,
     Discord,
     Ntfy,
-    /// From feature level 6.
     Teams,
 }
 

@@ -116,8 +116,8 @@ impl Provider {
         let scope = self.config.scope();
         let mut device = self.post(&metadata, DEVICE_ENDPOINT, client, &[("scope", &scope)]).await?;
         let mut prefix = String::new();
-        // PKCE is no standard part of this flow, and nodes of release 0.3.0 cannot poll with it. So only a provider that
-        // demands a challenge (RFC 7636 section 4.4.1) gets one.
+        // PKCE is no standard part of this flow, so only a provider that demands a challenge (RFC 7636 section 4.4.1)
+        // gets one.
         if device["error"] == "invalid_request" {
             let verifier = random_text();
             let challenge = digest(&verifier);

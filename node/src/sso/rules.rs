@@ -28,8 +28,7 @@ pub(crate) struct Grant {
     /// Not empty.
     pub roles: BTreeMap<EntityName, Role>,
     pub lifetime: Duration,
-    /// Why the roles may be lower than the rules intend. Tickets of release 0.3.0 lack it.
-    #[serde(default)]
+    /// Why the roles may be lower than the rules intend.
     pub warning: Option<String>,
 }
 

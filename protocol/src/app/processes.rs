@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{App, Form, MAX_TEXT};
 use crate::entity::Action;
 
-/// Its value is an [`AppProcesses`]. It needs feature level 4.
+/// Its value is an [`AppProcesses`]. From feature level 4.
 pub const ANNOTATION: &str = "whisp-processes";
 
 /// The names of processes that are not workers, as logs show them.
@@ -48,7 +48,7 @@ pub struct AppProcesses {
     pub stop_grace_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_timeout_ms: Option<u64>,
-    /// The memory limits of tasks and of workers, if they differ from the servers'. They need feature level 5.
+    /// The memory limits of tasks and of workers, if they differ from the servers'. From feature level 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_memory_mb: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]

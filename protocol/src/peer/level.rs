@@ -1,6 +1,4 @@
 //! Calls that raise a cluster's feature level and keep binaries below that level out of it.
-//!
-//! A binary of level 1 serves none of them.
 
 use serde::{Deserialize, Serialize};
 

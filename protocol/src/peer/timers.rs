@@ -1,4 +1,4 @@
-//! Calls that report which Raft timers a node runs. A binary of level 1 serves none of them.
+//! Calls that report which Raft timers a node runs.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Rotation of the cluster token, from feature level 3.
+//! Rotation of the cluster token.
 //!
 //! `meta` holds only the [`Rotation`]. The token travels in [`SyncToken`], so it reaches no Raft log, backup or removed
 //! node.

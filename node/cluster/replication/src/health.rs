@@ -25,7 +25,7 @@ pub struct ClusterHealth {
     pub(crate) reports: BTreeMap<NodeId, HealthReport>,
     /// The peers that neither answer nor gossip. Their links do not count as broken.
     pub(crate) down: BTreeSet<NodeId>,
-    /// The peers that answer without a report, because they are starting or run an older release.
+    /// The peers that answer without a report, because they are starting.
     pub(crate) unreporting: BTreeSet<NodeId>,
     /// See [`irreplaceable`].
     pub(crate) irreplaceable: BTreeSet<NodeId>,
@@ -199,7 +199,7 @@ impl ClusterHealth {
     /// the same fault at different times.
     pub(crate) fn is_better_leader(&self, node: NodeId) -> bool {
         let own = self.penalty(self.here, LinkState::Broken);
-        // An older release would return a shard to its preferred leader, unless that one takes no work.
+        // A node without a report may return a shard to its preferred leader, unless that one takes no work.
         let would_keep = own.cannot_write || !self.unreporting.contains(&node);
         let is_able = self.disk(node) == DiskState::Working && !self.down.contains(&node);
         would_keep && is_able && self.penalty(node, LinkState::Suspect) < own

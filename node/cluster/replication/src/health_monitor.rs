@@ -257,7 +257,7 @@ impl HealthMonitor {
         }
     }
 
-    /// An older release does not gossip that it leads.
+    /// The leaders of this node's replicas, which gossip may not name yet.
     fn followed_leaders(&self) -> impl Iterator<Item = NodeId> {
         let replicas = self.groups.hosted_groups().into_iter();
         replicas.filter_map(|(_, raft)| raft.metrics().borrow_watched().current_leader.map(NodeId))
@@ -286,7 +286,7 @@ impl HealthMonitor {
                 None => _ = health.unreporting.insert(*node),
             }
         }
-        // An older release does not say whether its low disk is full.
+        // A node without a report has not said whether its low disk is full.
         for node in health.unreporting.iter().filter(|node| self.members.conditions(**node).is_disk_short) {
             health.reports.insert(*node, HealthReport { disk: DiskState::Full, ..HealthReport::default() });
         }

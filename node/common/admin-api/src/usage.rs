@@ -12,7 +12,7 @@ pub struct UsageReport {
     pub prices: Prices,
     pub rows: Vec<UsageRow>,
     pub total: UsageFigures,
-    /// The namespaces that have keys now, whatever the days. Absent below feature level 3.
+    /// The namespaces that have keys now, whatever the days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<Vec<StoredState>>,
 }

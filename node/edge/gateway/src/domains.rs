@@ -127,8 +127,6 @@ pub async fn grant_among(
 /// [`GatewayError`], also if it is not granted.
 #[boxed]
 pub async fn revoke(groups: &Groups, domain: &str) -> Result<(), GatewayError> {
-    // The feature level must be current, because it says whether the domain can be bound.
-    groups.up_to_date(PROPOSE_TIMEOUT).await?;
     let written = groups.write_if(vec![Condition::Exists(Grant::meta_key(domain))], removal(domain)).await?;
     written.map(drop).ok_or_else(|| format!("{domain} is not granted to any namespace").into())
 }

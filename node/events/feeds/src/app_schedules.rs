@@ -88,7 +88,7 @@ impl Feeds {
     /// Adds or replaces a schedule on behalf of `subject`. A tick that is already due is kept. Cancel safe.
     ///
     /// # Errors
-    /// Invalid, too many, or below feature level 4 (400); no such app (404).
+    /// Invalid or too many (400); no such app (404).
     #[boxed]
     pub async fn put_app_schedule(
         &self,

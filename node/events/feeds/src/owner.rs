@@ -1,6 +1,6 @@
 //! The user that a feed fires as, and what becomes of the feed when users are blocked or deleted.
 //!
-//! From feature level 4, a feed belongs to its namespace. It fires as its creator while that user may, and otherwise as
+//! A feed belongs to its namespace. It fires as its creator while that user may, and otherwise as
 //! the first unblocked user by name. Nothing is rewritten, so this also covers the feeds of earlier releases.
 
 use std::{ops::ControlFlow, sync::Arc};

@@ -208,7 +208,6 @@ pub enum Event {
     /// Events that the source no longer has, or skipped ticks. Leaves a failed record and is counted as a gap.
     Gap(String),
     /// A fire with what [`Source::ordering_keys`] cannot read from its payload: a row's keys before and after a change.
-    /// A connector sends it only to a node that asks for it, and it is stored only from feature level 4.
     KeyedFire(RawJson, Vec<String>),
 }
 

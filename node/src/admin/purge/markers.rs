@@ -26,7 +26,6 @@ use super::{foreign_feeds, nodes, require_no_user, survey};
 use crate::admin::{AdminState, error::AdminError};
 
 /// Marks the generations before the current one as purged, which also ends other namespaces' references to the name.
-/// There is no marker below feature level 7.
 pub(super) async fn write(admin: &AdminState, namespace: &EntityName) -> Result<(), AdminError> {
     let (groups, purges) = (&admin.nodes.groups, NodePurges(&admin.nodes.invoker));
     require_no_user(admin, namespace).await?;

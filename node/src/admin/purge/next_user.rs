@@ -73,7 +73,7 @@ async fn check_is_member(admin: &AdminState, namespace: &EntityName) -> Result<(
 /// Completes `survey`, which has what is in `meta`, to what the namespace's next user would get.
 async fn inheritance(admin: &AdminState, mut survey: survey::Survey) -> Result<Leftovers, AdminError> {
     if !survey.had_user {
-        // Before feature level 3, only the leftovers tell of a deleted user. A new name must not depend on its shard.
+        // A user who was deleted before feature level 3 left no note. A new name must not depend on its shard.
         if let Ok(Err(error)) = tokio::time::timeout(SHARD_WAIT, Box::pin(survey.add_shard(admin))).await {
             tracing::debug!(%error, "failed to read the shard of a new namespace");
         }

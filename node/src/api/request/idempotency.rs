@@ -84,7 +84,7 @@ impl<'a> KeyedRequest<'a> {
     /// Reads the key, if there is one, of a request that sends `payload` to the entity `name` in `collection`.
     ///
     /// # Errors
-    /// 400 for a malformed key; an error if the cluster's feature level is too low.
+    /// 400 for a malformed key.
     pub fn of(
         call: &'a Call,
         collection: &str,

@@ -29,10 +29,9 @@ const UNCONFIRMED: &str = "The call was not confirmed in time, and may still run
 /// The key of `call`, if it has one.
 ///
 /// # Errors
-/// 400 for a malformed key, or if the cluster's feature level is too low.
+/// 400 for a malformed key.
 pub(crate) fn key_of(call: &Call) -> Result<Option<&str>, ApiError> {
-    let Some(key) = parse(call.headers())? else { return Ok(None) };
-    Ok(Some(key))
+    parse(call.headers())
 }
 
 /// Accepts `invocation` behind the unfinished work of `key`.

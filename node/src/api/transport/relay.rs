@@ -40,7 +40,6 @@ const LOCAL_HEADERS: [&str; 7] =
 
 type Headers = Vec<(String, Vec<u8>)>;
 
-/// Like [`ReadChunk`], it needs feature level 5.
 #[derive(Serialize, Deserialize)]
 struct RelayedRequest {
     method: String,

@@ -116,8 +116,7 @@ pub(super) async fn explain(
     Ok(documents.collect())
 }
 
-/// `POST …/activations/{id}/retry`: 202 its backoff has ended · 400 no id, or below feature level 5 · 403 · 404 · 409 it is
-/// not in backoff · 503.
+/// `POST …/activations/{id}/retry`: 202 its backoff has ended · 400 no id · 403 · 404 · 409 it is not in backoff · 503.
 pub async fn retry(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;

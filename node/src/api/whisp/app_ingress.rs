@@ -41,7 +41,7 @@ fn sign_in_obstacles(Services { sso, gateway, .. }: &Services, app: &FullyQualif
     hosts.filter_map(|(host, _)| sso.app_origin(namespace, &gateway.host_names().full_name(&host)).err()).collect()
 }
 
-/// `PUT`: as `GET`, and 400 if it is invalid, or below feature level 4.
+/// `PUT`: as `GET`, and 400 if it is invalid.
 pub async fn put(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;

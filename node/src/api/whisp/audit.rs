@@ -16,7 +16,7 @@ pub(crate) fn actor(call: &Call, path: &[&str]) -> Actor {
     call.state.keys.actor(&call.caller, client_address(call.request()).to_string(), request)
 }
 
-/// `?limit=&before=`: 200 · 400 invalid, or below feature level 3 · 403 · 503.
+/// `?limit=&before=`: 200 · 400 invalid · 403 · 503.
 pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let limit = call.query.parsed("limit", &format!("1 to {MAX_AUDIT_PAGE}"))?.unwrap_or(DEFAULT_AUDIT_PAGE);

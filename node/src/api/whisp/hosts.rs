@@ -31,8 +31,8 @@ pub async fn check(call: &Call, namespace: EntityName, host: &str) -> Result<Htt
     Ok(respond::ok(&HostUrl { url: url::of(call.request(), gateway, &host), host }))
 }
 
-/// `PUT /{host} {"action"}`: 200 · 400 invalid, not granted, too many, or below feature level 3 · 403 another
-/// namespace's action · 409 taken.
+/// `PUT /{host} {"action"}`: 200 · 400 invalid, not granted or too many · 403 another namespace's action ·
+/// 409 taken.
 pub async fn put(call: &Call, namespace: EntityName, host: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let gateway = gateway_for(call, &namespace, host)?;
     let body = body.json(&call.caller.namespace, MAX_BODY).await?;

@@ -16,7 +16,7 @@ use crate::{
 
 const MAX_BODY: ByteSize = ByteSize(16 << 10);
 
-/// `GET`: 200 · 400 below feature level 5 · 403 · 503.
+/// `GET`: 200 · 403 · 503.
 pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     show(call, incidents::list(&call.state.groups, &namespace).await?).await

@@ -32,7 +32,7 @@ fn keys(call: &Call) -> RoleKeys {
     RoleKeys::new(call.state.groups.clone(), call.state.keys.clone())
 }
 
-/// 200 with the secret · 400 invalid, too many, or below feature level 3 · 409 the name is taken.
+/// 200 with the secret · 400 invalid or too many · 409 the name is taken.
 pub async fn create(call: &Call, namespace: EntityName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let body = body.json(&namespace, MAX_BODY).await?;

@@ -72,8 +72,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// `path` follows the namespace. Every route answers 400 below feature level 3, 401 for another namespace, 429 and 503,
-/// and every write 508 if it changes a watched key at too great a `depth`.
+/// `path` follows the namespace. Every route answers 401 for another namespace, 429 and 503, and every write 508 if it
+/// changes a watched key at too great a `depth`.
 async fn route(
     call: &Call,
     namespace: &str,

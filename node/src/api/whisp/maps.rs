@@ -37,8 +37,7 @@ const MAX_WAIT_MS: u32 = 30_000;
 const NOT_THE_CREATOR: &str =
     "Another key has created this map, so uploading to it or starting it needs the role 'deployer'.";
 
-/// A request about the maps of the caller's namespace. Every route answers 400 below feature level 5, 403 for another
-/// namespace, 404 and 503.
+/// A request about the maps of the caller's namespace. Every route answers 403 for another namespace, 404 and 503.
 pub struct MapCall<'a> {
     call: &'a Call,
     maps: &'a Maps,

@@ -1,6 +1,6 @@
 //! `…/rollouts/[{package}/]{name}`: starts, shows and cancels the rollouts of an app, which `crate::rollouts` drives.
 //!
-//! Every route: 400 invalid request, not an app, or below feature level 4 (except `POST`) · 403 not the caller's · 404.
+//! Every route: 400 invalid request or not an app · 403 not the caller's · 404.
 
 use std::time::Duration;
 

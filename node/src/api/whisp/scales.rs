@@ -8,7 +8,7 @@ use crate::api::request::{body::Body, error::ApiError, extract::Call, respond};
 
 const MAX_BODY: ByteSize = ByteSize::kib(16);
 
-/// `GET`: 200 the workers · 400 below feature level 4 · 403 not the caller's · 404 no such app.
+/// `GET`: 200 the workers · 403 not the caller's · 404 no such app.
 pub async fn get(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
     call.check_home(&name).await?;
     Ok(respond::ok(&call.state.entities.scale(name).await?))

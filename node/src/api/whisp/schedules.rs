@@ -23,7 +23,7 @@ pub async fn list(call: &Call, app: FullyQualifiedName) -> Result<HttpResponse, 
     Ok(respond::ok(&listed))
 }
 
-/// `PUT ?name= {"command", "cron", …}`: 200 · 400 invalid, too many, or below feature level 4 · 413.
+/// `PUT ?name= {"command", "cron", …}`: 200 · 400 invalid or too many · 413.
 pub async fn put(call: &Call, app: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
     call.must_own(&app.path.namespace, &app)?;
     let body = body.json(&app.path.namespace, MAX_BODY).await?;

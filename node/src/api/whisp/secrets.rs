@@ -16,8 +16,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
     Ok(respond::ok(&call.state.entities.secrets(namespace).await?))
 }
 
-/// `PUT /{name}?force= {"value"}`: 200 · 400 invalid, too many, or below feature level 3 · 403 · 409 an app does not
-/// start with it · 413.
+/// `PUT /{name}?force= {"value"}`: 200 · 400 invalid or too many · 403 · 409 an app does not start with it · 413.
 pub async fn put(call: &Call, namespace: EntityName, name: &str, body: &mut Body) -> Result<HttpResponse, ApiError> {
     let (secret, force) = (own(call, &namespace, name)?, call.query.boolean("force", false)?);
     let body = body.json(&namespace, MAX_BODY).await?;

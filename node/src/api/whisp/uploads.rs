@@ -53,7 +53,7 @@ pub async fn get(call: &Call, namespace: EntityName, hash: &str) -> Result<HttpR
     Ok(response.body(chunk))
 }
 
-/// Every route answers 403 for another namespace, and 400 below feature level 5.
+/// Every route answers 403 for another namespace.
 fn own(call: &Call, namespace: &EntityName) -> Result<Uploads, ApiError> {
     call.must_own(namespace, namespace)?;
     let uploads = Uploads::new(&call.state.entities, namespace);

@@ -1,8 +1,8 @@
 //! `…/versions/[{package}/]{name}` and `…/canaries/[{package}/]{name}`: an action's history and its canary. Not in
 //! OpenWhisk. They are collections of their own because `…/actions/a/versions` would name an action in the package `a`.
 //!
-//! Every route: 400 invalid request, a binding, or below feature level 2 · 403 not the caller's · 404 no such action,
-//! version or canary · 409 another kind of entity, or a concurrent change.
+//! Every route: 400 invalid request or a binding · 403 not the caller's · 404 no such action, version or canary ·
+//! 409 another kind of entity, or a concurrent change.
 
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{ByteSize, FullyQualifiedName};

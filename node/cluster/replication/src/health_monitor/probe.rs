@@ -11,7 +11,6 @@ pub(super) const PADDING_BYTES: usize = 1500;
 /// Fills a jumbo frame. Only a peer that shows a fault is worth this traffic.
 pub(super) const JUMBO_PADDING_BYTES: usize = 9000;
 
-/// Binaries before level 6 do not serve this call.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Probe {
     #[serde(with = "protocol::codec::bytes")]

@@ -28,7 +28,7 @@ pub(super) fn observe(
     let mut faults: Vec<(NodeId, MemberFault)> = Vec::new();
     for node in storage_nodes.iter().copied() {
         let conditions = if node == groups.node() { members.own_conditions() } else { members.conditions(node) };
-        // An older release does not judge itself, but reports the time of its fsyncs.
+        // The time of a peer's fsyncs may arrive before gossip brings its own judgement.
         let reported = measured.iter().find(|peer| peer.node == node);
         let reports_slow_disk = reported.is_some_and(|peer| is_disk_slow(timers, Duration::ZERO, peer.fsync));
         faults.extend((conditions.has_slow_disk || reports_slow_disk).then_some((node, MemberFault::SlowDisk)));

@@ -38,7 +38,7 @@
 //!
 //! [`Grants`] is the leader's side and [`Holder`] the node's, both without clock or I/O. [`Leases`] adds locking and
 //! waiting to `Grants`, and `read_lease` drives both sides. [`RaftClock`] converts Raft's instants to the lease clock.
-//! [`Promises`] shortens leases while nodes run different timers, which level 1 does not allow. `simulation` runs
+//! [`Promises`] shortens leases while nodes run different timers. `simulation` runs
 //! thousands of short histories under openraft's election rules, and breaks each rule below to show that it is needed.
 //! Decision 0011 has the reasons.
 //!

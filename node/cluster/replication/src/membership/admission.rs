@@ -21,7 +21,7 @@ use crate::{
     roster::{NodeProfile, NodeRegistry},
 };
 
-/// A join request with the caller's profile, which is stored in the same write. Binaries before level 5 do not serve it.
+/// A join request with the caller's profile, which is stored in the same write.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ProfiledJoin {
     pub request: VersionedJoin,

@@ -2,7 +2,7 @@
 //! whose disk was rolled back. Either could vote twice, or help to elect a leader that lacks committed entries.
 //!
 //! The process checks itself, with evidence from the other members: before it starts Raft and gossip, and again
-//! whenever it is cut off. Binaries before level 4 serve none of these calls. See decision 0041.
+//! whenever it is cut off. See decision 0041.
 
 use std::{
     fs,

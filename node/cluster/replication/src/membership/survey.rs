@@ -63,7 +63,6 @@ impl Voters {
     }
 }
 
-/// Binaries before level 4 do not serve this call.
 #[derive(Serialize, Deserialize)]
 struct GetVoters;
 

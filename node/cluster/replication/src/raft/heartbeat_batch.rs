@@ -26,7 +26,7 @@ use whisp_transport::peers::{PeerError, Peers};
 /// How long the first heartbeat of a batch waits for the others, which are triggered at the same instant.
 const LINGER: Duration = Duration::from_millis(1);
 
-/// Appends without entries. A binary of level 1 does not serve this call.
+/// Appends without entries.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct HeartbeatBatch(pub Vec<RaftCall>);
 

@@ -16,7 +16,6 @@ use super::{
     query::read_blocking,
 };
 
-/// From feature level 3.
 #[derive(Serialize, Deserialize)]
 pub(super) struct GetKvSizes(ShardId);
 
@@ -41,7 +40,7 @@ impl LeaderCall for GetKvSizes {
     }
 }
 
-/// Reads that share one peer call and one confirmation of the leadership. From feature level 3.
+/// Reads that share one peer call and one confirmation of the leadership.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReadKvBatch {
     shard: ShardId,
@@ -78,7 +77,7 @@ impl LeaderCall for ReadKvBatch {
 }
 
 impl Groups {
-    /// The answers to `reads` in their order, from the leader of the namespace's shard. Needs feature level 3.
+    /// The answers to `reads` in their order, from the leader of the namespace's shard.
     ///
     /// # Errors
     /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.
@@ -87,7 +86,7 @@ impl Groups {
         self.ask(&ReadKvBatch { shard: self.shard_of(&namespace), namespace, reads }, PROPOSE_TIMEOUT).await
     }
 
-    /// The sizes of the key-value stores in `shard`, read at its leader. Needs feature level 3.
+    /// The sizes of the key-value stores in `shard`, read at its leader.
     ///
     /// # Errors
     /// [`ProposeError`] if no leader answers in time, or it cannot read its disk.

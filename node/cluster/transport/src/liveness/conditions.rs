@@ -1,9 +1,9 @@
-//! What keeps a node from taking work. Its load says only that it takes none, which older releases understand.
+//! What keeps a node from taking work. Its load says only that it takes none.
 
 /// The gossip key. Its value is the names of the conditions that hold, one per line. Unknown names are ignored.
 pub(super) const KEY: &str = "conditions.1";
 
-/// A node's report on itself. All are false for a node of an older release.
+/// A node's report on itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Conditions {
     pub is_drained: bool,

@@ -8,9 +8,9 @@ use std::{
 
 use protocol::NodeId;
 
-/// The gossip key. Its value is the node's kinds, one per line. Nodes of feature level 1 do not publish it.
+/// The gossip key. Its value is the node's kinds, one per line.
 pub(super) const KEY: &str = "kinds.1";
-/// Its value is the node's memory for containers, in MB. Nodes before release 0.5.0 do not publish it.
+/// Its value is the node's memory for containers, in MB.
 pub(super) const MEMORY_KEY: &str = "memory.1";
 /// Maximum size of the value. A longer list is published as [`UNKNOWN`].
 const MAX_BYTES: usize = 1024;
@@ -61,7 +61,7 @@ pub struct PeerKinds {
 }
 
 impl PeerKinds {
-    /// Whether `node` runs `kind`. `None` if it has not said: it is dead, still starting, or of an older release.
+    /// Whether `node` runs `kind`. `None` if it has not said: it is dead or still starting.
     pub fn runs(&self, node: NodeId, kind: &str) -> Option<bool> {
         self.live.get(&node).map(|kinds| kinds.contains(kind))
     }

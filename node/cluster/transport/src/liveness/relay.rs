@@ -29,7 +29,7 @@ impl Members {
         source.as_ref().is_some_and(|(_, living)| living.borrow().keys().any(|id| id.node_id.parse() == Ok(node.0)))
     }
 
-    /// Whether datagrams also deliver its values. Those of an older release may need IP fragments.
+    /// Whether datagrams also deliver its values.
     pub fn has_gossiped_values(&self, node: NodeId) -> bool {
         let has_values =
             |(id, state): (&ChitchatId, &NodeState)| id.node_id.parse() == Ok(node.0) && state.contains_key(STATE_KEY);

@@ -17,7 +17,7 @@ use super::{
     server::Handler,
 };
 
-/// The second hop, which is answered by the handler of the call inside. Binaries before level 6 serve neither hop.
+/// The second hop, which is answered by the handler of the call inside.
 const DELIVERY_ID: u16 = Call::DETOUR_DELIVERY.id();
 
 /// The sender cannot see the progress of a transfer's second hop, so the whole transfer gets this much more time.

@@ -74,7 +74,7 @@ impl RolloutStatus {
     }
 }
 
-/// A version that has started on request, which is how apps are deployed below feature level 4.
+/// A version that has started on request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProbedVersion {

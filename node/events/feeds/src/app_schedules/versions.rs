@@ -1,4 +1,4 @@
-//! Keeps the schedules that a manifest manages together with the app's version in service. Needs feature level 5.
+//! Keeps the schedules that a manifest manages together with the app's version in service.
 //!
 //! A version carries [`DeclaredSchedules`]. Once another deployment's version serves, the `meta` leader switches all
 //! schedules in one transaction. Ticks and edits wait for that. Schedules can change without a new version, so the

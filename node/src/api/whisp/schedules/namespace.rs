@@ -54,7 +54,7 @@ fn visible(call: &Call, mut run: ScheduleRun) -> ScheduleRun {
 }
 
 /// `POST ?name=&operation=run`: 202 · 404 · 409 nothing would run · 429.
-/// `POST ?name=&operation=pause`, or `resume`: 200 · 400 below feature level 5 · 404 · 409 it has ended.
+/// `POST ?name=&operation=pause`, or `resume`: 200 · 404 · 409 it has ended.
 pub async fn operate(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let schedules = Schedules::new(&call.state.services.feeds, namespace);

@@ -22,7 +22,6 @@ use crate::{
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Binaries before level 6 do not serve this call.
 #[derive(Serialize, Deserialize)]
 pub struct GetStanding {
     pub cluster_id: String,
