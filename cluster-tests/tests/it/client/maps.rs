@@ -104,9 +104,9 @@ fn results_and_failures_are_read_past_a_slow_input_and_a_rerun_changes_its_setti
 
 #[test]
 fn a_host_without_maps_is_named_as_the_cause() {
-    for (line, status) in [("action map a -", "404 Not Found"), ("map list", "403 Forbidden")] {
+    for (line, status) in [("action map a -", "404 Not Found"), ("map list", "405 Method Not Allowed")] {
         let (finished, _) = other_hosts::run(line, &[(status, "{}"), (status, "{}")]);
-        assert!(finished.code == 1 && finished.stderr.contains("needs Whisp 0.5"), "{finished:?}");
+        assert!(finished.code == 1 && finished.stderr.contains("needs a host with Whisp"), "{finished:?}");
     }
 }
 

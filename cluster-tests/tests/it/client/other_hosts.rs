@@ -44,23 +44,25 @@ fn an_unfinished_blocking_invocation_exits_with_202() {
 #[test]
 fn an_ordered_rule_is_not_sent_to_a_host_that_would_ignore_the_order() {
     let (finished, requests) = run("rule create r t a --ordered", &[("404 Not Found", "{}"), ("200 OK", "{}")]);
-    assert!(finished.code == 1 && finished.stderr.contains("needs Whisp 0.4"), "{finished:?}");
+    assert!(finished.code == 1 && finished.stderr.contains("needs a host with Whisp"), "{finished:?}");
     assert_eq!(requests, ["GET /api/v1/namespaces/_/ordering-keys?count=true"]);
 }
 
 #[test]
-fn a_filter_that_the_host_ignores_is_an_error() {
-    let older = ("200 OK", r#"{"activations": [{"activationId": "a"}], "next": null}"#);
-    let newer = ("200 OK", r#"{"activations": [], "next": "1", "filters": ["errors"]}"#);
-    for (flags, responses, error) in [
-        ("--cold --http-status 503", &[older][..], "--http-status needs a newer release"),
-        ("--errors", &[newer, older], "--errors needs a newer release"),
-        ("--min-duration 1s", &[("404 Not Found", "{}")], "--min-duration needs a Whisp host"),
-    ] {
-        let (finished, _) = run(&format!("activation list {flags}"), responses);
-        assert!(finished.code == 1 && finished.stdout.is_empty() && finished.stderr.contains(error), "{finished:?}");
+fn a_filter_that_openwhisk_would_ignore_is_an_error() {
+    let (finished, _) = run("activation list --min-duration 1s", &[("404 Not Found", "{}")]);
+    assert!(finished.code == 1 && finished.stderr.contains("--min-duration needs a host with Whisp"), "{finished:?}");
+}
+
+#[test]
+fn an_older_whisp_is_refused() {
+    let builds = [("200 OK", r#"["guest"]"#), ("200 OK", r#"{"available": true, "plans": true}"#)];
+    let search = [("200 OK", r#"{"activations": [{"activationId": "a"}], "next": null}"#)];
+    for (line, responses) in [("app deploy shop", &builds[..]), ("activation list --errors", &search[..])] {
+        let (finished, _) = run(line, responses);
+        assert!(finished.code == 1 && finished.stdout.is_empty(), "{finished:?}");
+        assert!(finished.stderr.contains("too old: this client needs a host with Whisp 0.7.0"), "{finished:?}");
     }
-    assert_eq!(run("activation list --cold --min-duration 1s", &[older]).0.code, 0);
 }
 
 #[test]

@@ -27,20 +27,13 @@ const NOT_BUILT: &str =
 /// # Errors
 /// If the deployment cannot do without them.
 pub fn check_programs(support: &BuildSupport, programs: &Programs) -> Result<Option<String>, String> {
-    match &support.obstacle {
-        Some(reason) => programs.do_without(&output::clean(reason)),
-        None if support.programs => Ok(None),
-        None => programs.do_without("Programs need Whisp 0.5 or later on the host."),
-    }
+    support.obstacle.as_ref().map_or(Ok(None), |reason| programs.do_without(&output::clean(reason)))
 }
 
 /// Why the host would ignore a part of `request`, as a sentence.
 pub fn refusal(support: &BuildSupport, request: &BuildRequest) -> Option<String> {
     match &support.obstacle {
         Some(reason) if request.is_required() => Some(output::clean(reason).into_owned()),
-        None if !support.plans && (request.has_secrets || request.no_cache) => {
-            Some("Build secrets and --no-cache need Whisp 0.4 or later on the host.".to_owned())
-        }
         _ => check_programs(support, &request.programs).err(),
     }
 }
@@ -219,7 +212,6 @@ mod tests {
     fn a_host_is_not_sent_what_it_would_ignore() {
         let without_builds = BuildSupport { obstacle: Some("No.".to_owned()), ..BuildSupport::default() };
         let with_secrets = BuildRequest { has_secrets: true, ..BuildRequest::new(Dependencies) };
-        assert!(refusal(&BuildSupport::default(), &with_secrets).unwrap().contains("Whisp 0.4"));
         assert_eq!(refusal(&without_builds, &with_secrets).as_deref(), Some("No."));
         assert_eq!(refusal(&without_builds, &BuildRequest::new(Dependencies)), None);
         assert_eq!(refusal(&without_builds, &BuildRequest::for_action("go:default", None, "package main", None)), None);

@@ -275,7 +275,7 @@ impl Client {
         self.namespace_and_role().map(|(namespace, _)| namespace)
     }
 
-    /// Also returns the key's role, which only Whisp 0.3 and later report.
+    /// Also returns the key's role, which only Whisp reports.
     pub fn namespace_and_role(&self) -> Result<(String, Option<String>), Error> {
         let raw = self.get_raw(&Route::new(["namespaces"]))?;
         let role = raw.headers.get("x-whisp-role").and_then(|role| role.to_str().ok()).map(str::to_owned);
@@ -284,11 +284,10 @@ impl Client {
         Ok((namespace, role))
     }
 
-    /// Whether the host has ordering keys. OpenWhisk and earlier releases store a rule's `ordered` and ignore it.
+    /// Whether the host has ordering keys. OpenWhisk stores a rule's `ordered` and ignores it.
     pub fn supports_ordering(&self) -> Result<bool, Error> {
         match self.get(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "ordering-keys"]).query("count", true)) {
             Ok(_) => Ok(true),
-            // An earlier release answers 403 for an unknown route, unless the key is an owner's.
             Err(error) if error.lacks_route() => Ok(false),
             Err(error) => Err(error),
         }
@@ -296,12 +295,12 @@ impl Client {
 
     /// A warning if the host would store the annotation `fork` and ignore it.
     pub fn warning_about_forks(&self) -> Result<Option<&'static str>, Error> {
-        let has_forks = match self.get_as::<Value>(&Route::new(["namespaces", crate::DEFAULT_NAMESPACE, "builds"])) {
-            Ok(support) => support["forks"] == true,
+        let has_forks = match self.build_support() {
+            Ok(support) => support.forks,
             Err(error) if error.lacks_route() => false,
             Err(error) => return Err(error),
         };
-        Ok((!has_forks).then_some("`fork` has no effect, because the host is older than Whisp 0.6"))
+        Ok((!has_forks).then_some("`fork` has no effect, because the host is not Whisp"))
     }
 
     /// The document at the host's root, with its `runtimes` and `limits`.

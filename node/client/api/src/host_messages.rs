@@ -1,6 +1,6 @@
 //! Recognizes a host's messages, for the cases that have no status of their own.
 //!
-//! The host may be OpenWhisk or any release of Whisp. Only this module acts on the wording of its errors, and only
+//! The host may be OpenWhisk or Whisp. Only this module acts on the wording of its errors, and only
 //! `commands::explain` changes it.
 
 use protocol::messages::{self, phrases};

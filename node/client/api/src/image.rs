@@ -134,7 +134,7 @@ impl fmt::Display for ImageSource {
 /// Never empty.
 fn architectures(support: &BuildSupport) -> Result<&[String], Error> {
     let reason = match &support.uploaded_images {
-        None => "That needs Whisp 0.5 or later; upgrade the host, or deploy the image from a registry.",
+        None => "It is not Whisp, so deploy the image from a registry.",
         Some(ImageSupport { reason: Some(reason), .. }) => reason.as_str(),
         Some(ImageSupport { architectures: Some(all), .. }) if !all.is_empty() => return Ok(all),
         Some(_) => "None of its nodes runs images.",

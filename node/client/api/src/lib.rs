@@ -7,6 +7,7 @@
 //! | `platform` | what differs between Linux, macOS and Windows |
 //! | [`protection`] | where `whisp` protects parameters from outside input |
 //! | `error` | [`Error`]: one line and an exit code |
+//! | [`oldest_host`] | the oldest Whisp that the client supports |
 //! | `host_messages` | recognizing the error texts of hosts |
 //! | `launcher_output` | recognizing what runtimes print |
 //! | `tls_failure` | recognizing why a handshake failed |
@@ -61,6 +62,7 @@ pub mod launcher_output;
 #[cfg(test)]
 mod layering;
 mod name;
+pub mod oldest_host;
 pub mod output;
 pub mod platform;
 pub mod problem;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ffi::OsStr};
 use clap::{Arg, Command, builder::TypedValueParser, error::ErrorKind};
 use whisp_public_api::bodies::team::SecretInfo;
 
-use crate::{Client, DEFAULT_NAMESPACE, Error, Route, output};
+use crate::{Client, DEFAULT_NAMESPACE, Error, Route, oldest_host, output};
 
 /// The flags `--secret` and `--unset-secret`.
 #[derive(Debug, clap::Args)]
@@ -119,9 +119,7 @@ pub fn route() -> Route {
 /// Also if the host has no secrets, because it would store the annotation and ignore it.
 pub fn names(client: &Client) -> Result<BTreeSet<String>, Error> {
     match client.get_as::<Vec<SecretInfo>>(&route()) {
-        Err(error) if error.is_not_found() => {
-            Err(Error::Failed("This host does not support secrets, which need Whisp 0.3 or later".to_owned()))
-        }
+        Err(error) if error.is_not_found() => Err(Error::Failed(oldest_host::needed_for("a secret"))),
         listed => Ok(listed?.into_iter().map(|secret| secret.name).collect()),
     }
 }

@@ -124,7 +124,6 @@ impl Set {
     }
 }
 
-/// A node before 0.6 sends no warnings.
 #[derive(serde::Deserialize)]
 struct Reviewed {
     #[serde(flatten)]

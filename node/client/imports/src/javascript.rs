@@ -171,7 +171,7 @@ impl Layout<'_> {
         Ok(found)
     }
 
-    /// The build replaces it. A host before release 0.7 compiles it instead of the entry.
+    /// The build replaces it.
     fn typescript_loader(&self, layout: &FunctionLayout) -> (&'static str, String) {
         let names = if self.main.export == "default" { "{ default }" } else { "*" };
         ("ts", format!("export {names} from {};\n", json!(format!("./{}", layout.entry))))

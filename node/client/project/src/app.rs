@@ -56,7 +56,7 @@ mod versions;
 mod workspace;
 
 use protocol::app::ANNOTATION;
-use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route, commands::logs};
+use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route, commands::logs, oldest_host};
 
 use crate::{
     Error,
@@ -178,8 +178,9 @@ fn list<T: serde::de::DeserializeOwned>(host: &Host, collection: &str) -> Result
 fn list_error(host: &Host, collection: &str, error: whisp_client::Error) -> whisp_client::Error {
     match error.status() {
         Some(404 | 405) => whisp_client::Error::Failed(format!(
-            "{} does not run apps; they need a newer release of Whisp on every node, and `whisp cluster finalize`",
-            host.client.host()
+            "{} does not run apps: {}",
+            host.client.host(),
+            oldest_host::needed_for("an app")
         )),
         _ => error.context(format_args!("cannot list the {collection}")),
     }

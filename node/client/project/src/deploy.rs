@@ -240,11 +240,7 @@ fn finds_manual_changes(host: &Host) -> Result<bool, whisp_client::Error> {
     if platform::is_wsk() || !host.shows_own_parameters {
         return Ok(false);
     }
-    match host.client.build_support() {
-        // Release 0.3 refuses unknown routes to roles below owner.
-        Err(error) if error.status() == Some(403) => Ok(false),
-        support => Ok(support?.hides_fingerprints),
-    }
+    Ok(host.client.build_support()?.hides_fingerprints)
 }
 
 /// A problem for each `namespace` key that names another namespace than the host's.

@@ -32,7 +32,7 @@ impl RunningFeed {
         inputs.retain(|key, value| !value.is_null() && !BOOKKEEPING.contains(&key.as_str()));
         let package = action.system_package().unwrap_or_default();
         let usual = restore(package, &mut inputs);
-        // OpenWhisk and releases before 0.4.0 do not list them.
+        // OpenWhisk does not list them.
         let listed = serde_json::from_value(result["credentials"].clone());
         let mut secrets: Vec<String> = listed.unwrap_or_else(|_| usual.into_iter().map(str::to_owned).collect());
         // The feed gets the parameters of its package or binding again.

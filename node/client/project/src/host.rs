@@ -22,7 +22,7 @@ pub(crate) struct Host {
     pub client: Client,
     /// The real name of the key's namespace.
     pub namespace: String,
-    /// Whether it can leave out inherited parameters, which came in the same release as roles.
+    /// Whether it can leave out inherited parameters, which only Whisp does.
     pub shows_own_parameters: bool,
     /// Whether the key's role gets [`HIDDEN`] for inputs.
     pub hides_values: bool,
@@ -276,7 +276,7 @@ impl Host {
             .collect())
     }
 
-    /// The canary of `action`. `None` also on a host without versions: OpenWhisk, or Whisp below feature level 2.
+    /// The canary of `action`. `None` also on OpenWhisk, which has no versions.
     pub fn canary(&self, action: &Name) -> Result<Option<Canary>, Error> {
         let mut versions = self.versions(action)?.into_iter();
         let (candidate, stable) = (versions.next(), versions.find(|version| version.stable));

@@ -7,6 +7,7 @@ use serde_json::json;
 use whisp_client::{
     Client, Connection, Error, Route,
     commands::table::{cell, print_table, time_cell},
+    oldest_host,
     output::{self, bold},
 };
 use whisp_public_api::bodies::{
@@ -239,7 +240,7 @@ fn read<T: DeserializeOwned>(client: &Client) -> Result<Vec<T>, Error> {
     client.get_as(&route()).map_err(|error| match error.status() {
         Some(404 | 405) => {
             let others = "use `whisp trigger`, `whisp rule` and `whisp app schedule` there";
-            Error::Failed(format!("`whisp schedule` needs Whisp 0.5 or later on the host; {others}"))
+            Error::Failed(format!("{}; {others}", oldest_host::needed_for("`whisp schedule`")))
         }
         _ => error.context("cannot list the schedules"),
     })

@@ -26,8 +26,7 @@ pub fn warnings(outcome: &LoadOutcome) -> Vec<String> {
 
 fn outcome_of(reply: Reply) -> Result<LoadOutcome, Error> {
     match reply.status {
-        // An older node behind the same address answers 403 or 404, and a proxy may give up. If the request itself
-        // is at fault, its `PUT` fails too.
+        // A proxy may forbid the route, or give up. If the request itself is at fault, its `PUT` fails too.
         403..=405 | 502..=504 => Ok(LoadOutcome::Skipped { reason: reply.error().to_string() }),
         // The queue of builds is full.
         429 => Ok(LoadOutcome::Busy),

@@ -3,17 +3,19 @@
 use whisp_public_api::bodies::builds::BuildSupport;
 
 use super::{Client, Method};
-use crate::{DEFAULT_NAMESPACE, Error, Route};
+use crate::{DEFAULT_NAMESPACE, Error, Route, oldest_host};
 
 impl Client {
     /// # Errors
-    /// If the host does not answer.
+    /// If the host does not answer, or is a Whisp that is too old.
     pub fn build_support(&self) -> Result<BuildSupport, Error> {
         let reply = self.send(Method::GET, &Route::new(["namespaces", DEFAULT_NAMESPACE, "builds"]), None)?;
         if matches!(reply.status, 400 | 404 | 405) {
-            let reason = "The host cannot build code. Upgrade it, or upload code that is already built.";
+            let reason = "The host cannot build code. Upload code that is already built.";
             return Ok(BuildSupport { obstacle: Some(reason.to_owned()), ..BuildSupport::default() });
         }
-        reply.success()?.json()
+        let support: BuildSupport = reply.success()?.json()?;
+        // Every supported host reports these, even if it cannot build.
+        if support.forks && support.versioned_schedules { Ok(support) } else { Err(oldest_host::refusal()) }
     }
 }

@@ -99,7 +99,7 @@ impl LargeCode<'_> {
         let limit = match self.0.build_support()?.max_code_bytes {
             Some(limit) if size <= limit => return Ok(()),
             Some(limit) => format!("{} MB, the host's setting containers.max_code_size", limit >> 20),
-            None => "36 MB zipped, which only Whisp 0.5 or later on the host lifts".to_owned(),
+            None => "36 MB zipped, which only a Whisp host lifts".to_owned(),
         };
         let largest = files.iter().max_by_key(|file| file.content.size);
         let largest = largest.map(|file| format!(" (largest: {} {} MB)", label(file), file.content.size >> 20));

@@ -144,7 +144,7 @@ pub(super) fn signed_in_key(file: &Properties) -> Option<&str> {
 
 fn only_provider(client: &Client, has_token: bool) -> Result<String, Error> {
     let providers: Vec<ProviderSummary> = match client.get_as(&Route::new(["sso", "providers"])) {
-        // OpenWhisk and earlier releases ask for a key before they look for the route.
+        // OpenWhisk asks for a key before it looks for the route.
         Err(error) if matches!(error.status(), Some(401 | 404)) => Vec::new(),
         other => other?,
     };

@@ -152,7 +152,7 @@ pub fn run(arguments: Arguments) -> Result<(), Error> {
     match follower.filter(|_| options.follow) {
         Some(mut follower) => follower::repeat(None, || {
             // The records do not wait for live lines that a host refuses.
-            let polled = if shows_live { poll_again(&mut live, &client) } else { Ok(()) };
+            let polled = if shows_live { live.poll(&client) } else { Ok(()) };
             follower.poll(&client, |activation| show(&mut live, activation)).and(polled)
         }),
         None => options.report_if_none(count + live.count, "activations", name),
@@ -175,14 +175,6 @@ impl AppArguments {
         }
         options.print_apps(&client, Selection { name, source: Some(Source::Apps), process, task })
     }
-}
-
-/// Behind a load balancer, a later request may reach a node of an older version.
-fn poll_again(live: &mut LiveLogs, client: &Client) -> Result<(), Error> {
-    live.poll(client).map_err(|error| match error.is_not_found() {
-        true => Error::Unreachable(explain(error, SHOW_LIVE).to_string()),
-        false => error,
-    })
 }
 
 impl Options {
@@ -226,7 +218,7 @@ impl Options {
         let held = self.hold_first(&mut live, client, period);
         held.and_then(|()| live.print_until(client, u64::MAX)).map_err(|error| explain(error, SHOW_LIVE))?;
         if self.follow {
-            return follower::repeat(None, || poll_again(&mut live, client));
+            return follower::repeat(None, || live.poll(client));
         }
         self.report_if_none(live.count, "log lines", selection.name.as_deref())
     }

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     Collection, Connection, Error, Name,
     dependents::Safeguard,
+    oldest_host,
     output::{self, bold, clean},
     platform,
 };
@@ -184,7 +185,7 @@ fn require_ordering(target: &Target) -> Result<(), Error> {
     if target.client.supports_ordering()? {
         return Ok(());
     }
-    Err(Error::Failed("--ordered needs Whisp 0.4 or later at feature level 4, and a key that may deploy".to_owned()))
+    Err(Error::Failed(format!("{}, and a key that may deploy", oldest_host::needed_for("--ordered"))))
 }
 
 /// The value of the annotation.

@@ -11,7 +11,9 @@ use protocol::call_stats::CallType;
 use whisp_public_api::bodies::stats::CallStats;
 
 use super::{activation::time, entity::Target};
-use crate::{Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, output};
+use crate::{
+    Client, Collection, Connection, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, oldest_host, output,
+};
 
 /// The most that a host lists. It lists the busiest first, and a failing function may be the least busy.
 const MAX_ENTRIES: usize = 5000;
@@ -78,8 +80,8 @@ impl Arguments {
         let reply = client.send(Method::GET, &route, None).and_then(Reply::success);
         let reply = reply.map_err(|error| error.context("Unable to get the statistics"))?;
         let stats: CallStats = reply.json()?;
-        if call_type.is_some() && !stats.knows_http_statuses() {
-            return Err(Error::Failed("--type needs a newer release of Whisp on the host".to_owned()));
+        if !stats.knows_http_statuses() {
+            return Err(oldest_host::refusal());
         }
         Ok((reply, stats))
     }

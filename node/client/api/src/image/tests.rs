@@ -128,8 +128,8 @@ fn an_unusable_archive_is_explained() {
 }
 
 #[test]
-fn an_older_host_is_refused() {
-    assert!(architectures(&BuildSupport::default()).unwrap_err().to_string().contains("Whisp 0.5"));
+fn openwhisk_is_refused() {
+    assert!(architectures(&BuildSupport::default()).unwrap_err().to_string().contains("not Whisp"));
 }
 
 #[test]

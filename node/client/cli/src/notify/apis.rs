@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde_json::json;
 use whisp_admin_api::{NewNotificationTarget, NotificationTarget, WhichNotificationTarget};
-use whisp_client::{Connection, DEFAULT_NAMESPACE, Error, Route};
+use whisp_client::{Connection, DEFAULT_NAMESPACE, Error, Route, oldest_host};
 
 use crate::{CliError, Target, client};
 
@@ -59,8 +59,6 @@ impl NotificationApi for Target {
     }
 
     fn add(&self, new: &NewNotificationTarget) -> Result<NotificationTarget, CliError> {
-        // An older node would write the URL into its audit log.
-        self.list()?;
         client::post(self, "/notifications/add", new)
     }
 
@@ -86,7 +84,7 @@ fn route() -> Route {
 /// For a request that gets 404 only from a host without the route.
 pub(super) fn explain(context: &str, error: Error) -> Error {
     if error.is_not_found() {
-        return error.context(format_args!("{context}, because that needs Whisp 0.5 or later on the host"));
+        return error.context(format_args!("{context}, because {}", oldest_host::needed_for("that")));
     }
     error.context(context)
 }

@@ -150,15 +150,8 @@ impl Arguments {
         }
         let host = Host::open(&self.connection)?;
         let name = own_name(&host, &self.name)?;
-        let has_rollouts = rollout::is_supported(&host)?;
-        if has_rollouts {
-            rollout::wait_for_earlier(&host, &name)?;
-        } else if self.commit.is_some() {
-            return Err(failed(format!("--commit {}", rollout::UNSUPPORTED)));
-        }
-        if let Some(cause) = ingress::obstacle(&host, self.ingress())? {
-            return Err(failed(cause));
-        }
+        let support = host.client.build_support()?;
+        rollout::wait_for_earlier(&host, &name)?;
         let hosts = Hosts::read(&host)?;
         let (stored, inherited) = self.stored(&host, &name)?;
         if let Some(stored) = &stored {
@@ -198,7 +191,7 @@ impl Arguments {
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
         let default = (stored.is_none() && bundle.has_web()).then(|| hosts::default_label(&name));
         let claims = hosts.missing(&host, &name, wanted, default)?.map_err(failed)?;
-        let bundle = Arc::new(bundle).fit(&host.client.build_support()?).map_err(failed)?;
+        let bundle = Arc::new(bundle).fit(&support).map_err(failed)?;
         self.announce(&bundle, &variables)?;
         let notes = bundle.print_recipe_notes(&|name| all_variables.contains_key(name));
         let bundle = self.upload_image(&host, bundle, annotations.get(FILES_ANNOTATION))?;
@@ -232,9 +225,7 @@ impl Arguments {
             commit: self.commit.clone(),
             if_match: stored.as_ref().filter(|_| repeats_variables).and_then(Stored::precondition),
         };
-        if has_rollouts {
-            rollout::explain_interruption(&name);
-        }
+        rollout::explain_interruption(&name);
         if is_update {
             ingress::narrow(&host, &name, self.access)?;
         }

@@ -1,20 +1,17 @@
-//! Adapts a bundle to a host that cannot execute its plan: one without builds, of release 0.3 or below feature level 4.
+//! Adapts a bundle to a host that cannot build, and compiles the Go programs that a host cannot.
 
 use std::sync::Arc;
 
-use protocol::app::processes::AppProcesses;
 use tempfile::TempDir;
 use whisp_client::{
     build::{self, BuildSupport},
     source::native,
 };
-use whisp_plan::{BuildPlan, DeclaredProcess, StepOperation, VersionRange};
+use whisp_plan::{BuildPlan, StepOperation, VersionRange};
 
 use super::{
     bundle::{AppSource, Bundle, own_program},
     local_go,
-    rollout::UNSUPPORTED,
-    site_rules,
     upload::Upload,
 };
 
@@ -29,15 +26,7 @@ impl Bundle {
         for warning in of_programs.into_iter().chain(bundle.architecture_warning(support)) {
             Arc::make_mut(&mut bundle).warnings.push(warning);
         }
-        // Processes came with the same feature level as toolchains.
-        if support.toolchains {
-            return Ok(bundle);
-        }
-        let mut bundle = Arc::unwrap_or_clone(bundle).without_processes()?;
-        if bundle.app.files.is_some() {
-            bundle.warnings.extend(site_rules::old_nodes_warning(&bundle.files));
-        }
-        Ok(Arc::new(bundle))
+        Ok(bundle)
     }
 
     /// Not an error, because the node may have an emulator.
@@ -49,29 +38,12 @@ impl Bundle {
         Some(format!("`{name}` was built for {actual}, but the host's processor is {wanted}; build it for that"))
     }
 
-    fn without_processes(mut self) -> Result<Self, String> {
-        if !self.has_web() {
-            return Err(format!("an app without a web process {UNSUPPORTED}"));
-        }
-        if let Some(flag) = self.source.process_flags.first_given() {
-            return Err(format!("the setting {flag} {UNSUPPORTED}"));
-        }
-        if self.processes.release.is_some() {
-            return Err(format!("the Procfile's `release` line {UNSUPPORTED}; --no-release deploys without it"));
-        }
-        for DeclaredProcess { name, .. } in self.plan.processes.drain(..) {
-            self.warnings.push(format!("the Procfile's `{name}` process is not run, because it {UNSUPPORTED}"));
-        }
-        Ok(Self { processes: AppProcesses::default(), ..self })
-    }
-
     fn fit_build(self: Arc<Self>, support: &BuildSupport) -> Result<Arc<Self>, String> {
-        let executes_plans = support.plans && support.obstacle.is_none();
-        let is_current = executes_plans && support.toolchains;
+        let host_builds = support.obstacle.is_none();
         if let Some(target) = &self.plan.local_build {
             let reason = match &target.required_because {
                 Some(reason) => Some(reason.clone()),
-                None if !is_current => Some("the host cannot compile Go".to_owned()),
+                None if !host_builds => Some("the host cannot compile Go".to_owned()),
                 None if self.can_compile_here() => local_go::dependence(&self.source.path, target),
                 None => None,
             };
@@ -83,11 +55,10 @@ impl Bundle {
                 return Ok(Arc::new(bundle));
             }
         }
-        if is_current || !self.needs_build {
+        if host_builds || !self.needs_build {
             return Ok(self);
         }
-        let bundle = if executes_plans { self.source_for_old_nodes().bundle()? } else { self.without_plan(support)? };
-        Ok(Arc::new(bundle))
+        self.without_plan().map(Arc::new)
     }
 
     /// Whether it is a Go program that the local `go` could compile in the host's place.
@@ -136,17 +107,11 @@ impl Bundle {
     }
 
     /// For a host that at most installs the dependencies of Node.js and Python by its own rules, and runs one command.
-    fn without_plan(&self, support: &BuildSupport) -> Result<Self, String> {
+    fn without_plan(&self) -> Result<Self, String> {
         let mut bundle = self.source_for_old_nodes().bundle_with(&add_generated_requirements)?;
         let plan = &bundle.plan;
         let mut steps = plan.install.steps.iter().chain(&plan.build);
         let runs_commands = steps.any(|step| matches!(step.operation, StepOperation::Run { .. }));
-        if runs_commands && bundle.image.is_some() && support.obstacle.is_none() {
-            return Err(
-                "this host builds only Node.js and Python; upgrade it to Whisp 0.4, or deploy what you have built"
-                    .to_owned(),
-            );
-        }
         let is_given = |tool: &str| tool == plan.language && self.source.settings.kind_version().is_some();
         let declared =
             plan.toolchains.iter().filter(|need| need.range != VersionRange::Any && !is_given(need.tool.as_str()));
@@ -166,25 +131,4 @@ impl Bundle {
 /// For a Python app that lists no dependencies.
 fn add_generated_requirements(plan: &BuildPlan, upload: &mut Upload) -> Result<(), String> {
     plan.old_node_requirements.clone().map_or(Ok(()), |text| upload.add_text("requirements.txt", text))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::app::settings::Settings;
-
-    #[test]
-    fn an_older_host_is_sent_no_processes() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("Procfile"), "web: sh -c a\nmail: b").unwrap();
-        let mut source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new());
-        let fit = |source: &AppSource| Arc::new(source.bundle().unwrap()).fit(&BuildSupport::default());
-        let fitted = fit(&source).unwrap();
-        assert!(!fitted.annotations().contains_key("whisp-processes"));
-        assert!(fitted.warnings.concat().contains("`mail` process is not run"));
-        std::fs::write(folder.path().join("Procfile"), "web: sh -c a\nrelease: b").unwrap();
-        assert!(fit(&source).err().unwrap().contains("--no-release"));
-        source.process_flags.always_on = true;
-        assert!(fit(&source).err().unwrap().contains("--always-on needs Whisp 0.4"));
-    }
 }

@@ -179,15 +179,12 @@ pub(crate) fn claim_for<T>(
 pub(crate) enum Availability {
     Free,
     Refused(Error),
-    /// The host is older than release 0.6.
-    Unknown,
 }
 
 pub(crate) fn availability(host: &Host, name: &str) -> Result<Availability, Error> {
     let Err(error) = host.client.get(&route(host, name)) else { return Ok(Availability::Free) };
     match error.status() {
         Some(400 | 409) => Ok(Availability::Refused(claim_error(error, name, "name it with `hosts`"))),
-        Some(404 | 405) => Ok(Availability::Unknown),
         _ => Err(error.context(format_args!("cannot check the host name {name}"))),
     }
 }

@@ -9,7 +9,7 @@ use whisp_client::{
 };
 use whisp_public_api::bodies::apps::IngressReport;
 
-use super::{certificates, hosts::Hosts, manage::Target, rollout};
+use super::{certificates, hosts::Hosts, manage::Target};
 use crate::{
     Project,
     host::{self, Host},
@@ -105,21 +105,8 @@ pub(crate) fn read_all(host: &Host, project: &Project) -> Result<Vec<AccessNote>
     apps.map(|app| AccessNote::read(host, &hosts, &app.name)).collect()
 }
 
-/// Why the host cannot make `change`. Ask before anything is stored, because an older host would serve the app to anyone.
-pub(crate) fn obstacle(host: &Host, change: IngressChange) -> Result<Option<String>, Error> {
-    let setting = match Ingress::default().with(change) {
-        Ingress { access: AppAccess::Public, https_redirect: false } => return Ok(None),
-        Ingress { access: AppAccess::Public, .. } => "the redirect to HTTPS".to_owned(),
-        Ingress { access, .. } => format!("{access} access"),
-    };
-    Ok((!rollout::is_supported(host)?).then(|| format!("{setting} {}", rollout::UNSUPPORTED)))
-}
-
 /// The settings of the existing `app`.
 pub(crate) fn read(host: &Host, app: &str) -> Result<IngressReport, Error> {
-    if !rollout::is_supported(host)? {
-        return Ok(IngressReport::default());
-    }
     host.client
         .get_as(&route(host, app))
         .map_err(|error| error.context(format_args!("cannot read the access to {app}")))
@@ -129,12 +116,6 @@ pub(crate) fn read(host: &Host, app: &str) -> Result<IngressReport, Error> {
 pub(crate) fn apply(host: &Host, app: &str, change: IngressChange) -> Result<IngressReport, Error> {
     if change == IngressChange::default() {
         return read(host, app);
-    }
-    if let Some(cause) = obstacle(host, change)? {
-        return Err(Error::Failed(cause));
-    }
-    if !rollout::is_supported(host)? {
-        return Ok(IngressReport::default());
     }
     let reply = host.client.put(&route(host, app), &change);
     let reply = reply.map_err(|error| error.context(format_args!("cannot change the access to {app}")))?;

@@ -78,21 +78,6 @@ impl ProcessFlags {
         }
     }
 
-    /// A given flag that needs feature level 4.
-    pub fn first_given(&self) -> Option<&'static str> {
-        let flags = [
-            ("--release", self.release.is_some()),
-            ("--worker", !self.workers.is_empty()),
-            ("--always-on", self.always_on),
-            ("--close-streams", self.close_streams),
-            ("--stop-grace", self.stop_grace_ms.is_some()),
-            ("--task-timeout", self.task_timeout_ms.is_some()),
-            ("--task-memory", self.task_memory_mb.is_some()),
-            ("--worker-memory", self.worker_memory_mb.is_some()),
-        ];
-        flags.into_iter().find(|(_, is_given)| *is_given).map(|(flag, _)| flag)
-    }
-
     /// Fails if two flags name one worker, because one of them would be ignored.
     pub fn check_names(&self) -> Result<(), String> {
         let mut names: Vec<&String> = self.workers.iter().map(|(name, _)| name).chain(&self.no_workers).collect();

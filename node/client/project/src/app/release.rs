@@ -3,13 +3,9 @@
 use std::sync::Arc;
 
 use protocol::app::ingress::AppAccess;
-use serde::Deserialize;
 use serde_json::{Value, json};
-use whisp_client::{Error, Method, Reply, Route, build::PLAN_ANNOTATION};
-use whisp_public_api::bodies::{
-    builds::FailureWithOutput,
-    rollouts::{ProbedVersion, RolloutStatus},
-};
+use whisp_client::{Error, Reply, Route, build::PLAN_ANNOTATION};
+use whisp_public_api::bodies::rollouts::RolloutStatus;
 
 use super::{
     bundle::Bundle,
@@ -37,11 +33,6 @@ pub(crate) struct Release {
     pub restriction: Option<AppAccess>,
 }
 
-#[derive(Deserialize)]
-struct StoredVersion {
-    version: String,
-}
-
 /// Adds `keys` to the annotations that the `PUT` of `body` removes.
 pub(crate) fn remove_annotations(body: &mut Value, keys: &[&str]) {
     let removed = body["delAnnotations"].as_array().into_iter().flatten().cloned();
@@ -56,17 +47,8 @@ impl Release {
     pub fn run(&self, host: &Host, warnings: &mut Vec<String>) -> Result<RolloutStatus, RolloutError> {
         // Without `overwrite`, an action that has appeared since the check is not replaced.
         let route = host::route("actions", &host.own(&self.name)).query("overwrite", self.is_update);
-        let rollout = if rollout::is_supported(host).map_err(RolloutError::Failed)? {
-            let route = self.with_rollout(route);
-            rollout::run(host, &self.name, |id| self.store(host, &route.clone().query("id", id), warnings))?
-        } else if let Some(access @ (AppAccess::Team | AppAccess::Private)) = self.restriction {
-            return Err(RolloutError::Failed(Error::Failed(format!("{access} access {}", rollout::UNSUPPORTED))));
-        } else {
-            let route = if self.is_update { route.query("canary", 0) } else { route };
-            let reply =
-                self.store(host, &route, warnings).map_err(|error| RolloutError::of_request(error, &self.name))?;
-            self.promote(host, &reply.json::<StoredVersion>().map_err(RolloutError::Unknown)?.version)?
-        };
+        let route = self.with_rollout(route);
+        let rollout = rollout::run(host, &self.name, |id| self.store(host, &route.clone().query("id", id), warnings))?;
         warnings.extend(rollout::probe_warning(&rollout, &self.name));
         Ok(rollout)
     }
@@ -82,36 +64,6 @@ impl Release {
         ];
         let given = options.into_iter().filter_map(|(option, value)| Some((option, value?)));
         given.fold(route.query("rollout", true), |route, (option, value)| route.query(option, value))
-    }
-
-    /// Below feature level 4, a version starts only on this second request.
-    fn promote(&self, host: &Host, version: &str) -> Result<RolloutStatus, RolloutError> {
-        let (client, name) = (&host.client, &self.name);
-        let route = rollout::route(host, name).query("version", version);
-        let route = self.weight.into_iter().fold(route, |route, weight| route.query("weight", weight));
-        let unknown = |error: Error| {
-            let outcome = format!("version {version} is stored but may not be in service, so deploy again");
-            RolloutError::Unknown(error.context(outcome))
-        };
-        let reply = client.send(Method::POST, &route, None).map_err(unknown)?;
-        if reply.is_success() {
-            let ProbedVersion { version, start_ms, probe_status } = reply.json().map_err(unknown)?;
-            return Ok(RolloutStatus { version, start_ms, probe_status, ..RolloutStatus::default() });
-        }
-        if reply.status == 409 {
-            let outcome = format!("another deployment has replaced version {version}");
-            return Err(RolloutError::Failed(reply.error().context(outcome)));
-        }
-        let failure: FailureWithOutput = reply.json().map_err(|_| unknown(reply.error()))?;
-        rollout::print_last_output(name, version, &failure.output);
-        let outcome = if self.is_update {
-            format!("version {version} did not start, and the previous one keeps serving")
-        } else if client.delete(&host::route("actions", &host.own(name))).is_ok() {
-            "the app did not start, and was removed again".to_owned()
-        } else {
-            format!("the app did not start, and `whisp app delete {name}` removes it")
-        };
-        Err(RolloutError::Failed(reply.error().context(outcome)))
     }
 
     fn store(&self, host: &Host, route: &Route, warnings: &mut Vec<String>) -> Result<Reply, Error> {

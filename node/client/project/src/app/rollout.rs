@@ -20,8 +20,6 @@ const MAX_POLL: Duration = Duration::from_millis(500);
 /// How long the rest of a release command's output is awaited after its rollout has ended.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) const UNSUPPORTED: &str = "needs Whisp 0.4 or later on every node, and `whisp cluster finalize`";
-
 /// Why a command cannot report a new version as serving.
 pub(crate) enum RolloutError {
     /// The version will not serve.
@@ -36,7 +34,7 @@ impl RolloutError {
     }
 
     /// The `error` of a request that stores a version of `app`. A proxy or the node may give up on one that takes effect.
-    pub(super) fn of_request(error: Error, app: &str) -> Self {
+    fn of_request(error: Error, app: &str) -> Self {
         match may_have_taken_effect(&error) {
             true => Self::unknown(error, app),
             // The explanation of a conflict names the app and what is in the way.
@@ -62,11 +60,6 @@ fn where_to_look(app: &str) -> String {
 
 pub(super) fn route(host: &Host, app: &str) -> Route {
     host::route("rollouts", &host.own(app))
-}
-
-/// Whether the cluster performs rollouts, which came with the same feature level as toolchains.
-pub(crate) fn is_supported(host: &Host) -> Result<bool, Error> {
-    Ok(host.client.build_support()?.toolchains)
 }
 
 /// Lets `start` request a rollout with a new ID, and returns when its version serves. The output of the release command,
@@ -233,7 +226,7 @@ pub(super) fn probe_warning(rollout: &RolloutStatus, app: &str) -> Option<String
     Some(format!("the app is deployed, but answered {status} to GET / or the page it redirects to; {advice}"))
 }
 
-pub(super) fn print_last_output(app: &str, version: &str, lines: &[String]) {
+fn print_last_output(app: &str, version: &str, lines: &[String]) {
     if !lines.is_empty() {
         note(&format!("The last output of {app} {version}:"));
     }

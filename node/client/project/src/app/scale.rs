@@ -43,7 +43,7 @@ impl Scale {
         let name = own_name(&host, &self.name)?;
         let route = host::route("scales", &host.own(&name));
         let report = if counts.is_empty() { host.client.get_as(&route) } else { set(&host, &route, &counts) };
-        let report = report.map_err(|error| explain(&host, &name, error))?;
+        let report = report.map_err(|error| error.context(format_args!("cannot scale app {name}")))?;
         if self.connection.json {
             output::json(&report)?;
         } else {
@@ -115,17 +115,6 @@ fn set(host: &Host, route: &Route, counts: &BTreeMap<&str, u32>) -> Result<Scale
         report = newer;
     }
     Ok(report)
-}
-
-fn explain(host: &Host, name: &str, error: whisp_client::Error) -> whisp_client::Error {
-    let app_exists = || host.client.get(&host::route("apps", &host.own(name))).is_ok();
-    if matches!(error.status(), Some(404 | 405)) && app_exists() {
-        return whisp_client::Error::Failed(format!(
-            "{} does not run workers; they need a newer release of Whisp on every node, and `whisp cluster finalize`",
-            host.client.host()
-        ));
-    }
-    error.context(format_args!("cannot scale app {name}"))
 }
 
 fn parse_count(text: &str) -> Result<(String, u32), &'static str> {

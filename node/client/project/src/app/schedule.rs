@@ -14,7 +14,7 @@ use whisp_public_api::bodies::{
     schedules::{AppScheduleStatus, ListedAppSchedule, RunState},
 };
 
-use super::{manage::Target, rollout, tasks::shell_command};
+use super::{manage::Target, tasks::shell_command};
 use crate::{
     Error,
     host::{self, Host},
@@ -80,7 +80,7 @@ impl Command {
 
 impl Set {
     fn run(self) -> Result<(), Error> {
-        let (host, app) = open(&self.app)?;
+        let (host, app, _) = self.app.open()?;
         let name = &self.schedule;
         let current = read(&host, &app)?.into_iter().find(|schedule| schedule.name == *name);
         if current.is_none() && (self.cron.is_none() || self.command.is_empty()) {
@@ -111,7 +111,7 @@ impl Set {
 }
 
 fn remove(target: &Target, name: &str, force: bool) -> Result<(), Error> {
-    let (host, app) = open(target)?;
+    let (host, app, _) = target.open()?;
     if !force && read(&host, &app)?.iter().any(|schedule| schedule.name == name && schedule.settings.managed) {
         return Err(Error::Failed(format!(
             "a manifest declares the schedule {name}, so the next `whisp deploy` would add it again; remove it there, stop \
@@ -137,7 +137,7 @@ fn report(connection: &Connection, verb: &str, app: &str, status: &Received<AppS
 }
 
 fn list(target: &Target) -> Result<(), Error> {
-    let (host, app) = open(target)?;
+    let (host, app, _) = target.open()?;
     let schedules: Vec<Received<ListedAppSchedule>> = host.client.get_as(&host::route("schedules", &host.own(&app)))?;
     if target.connection.json {
         return Ok(output::json(&schedules)?);
@@ -200,28 +200,14 @@ pub(crate) fn last_run(run: Option<(u64, RunState)>) -> String {
     run.map_or_else(|| "none".to_owned(), |(start, state)| format!("{} {}", time_cell(start), cell(&state)))
 }
 
-fn open(target: &Target) -> Result<(Host, String), Error> {
-    let (host, app, _) = target.open()?;
-    match obstacle(&host)? {
-        Some(cause) => Err(Error::Failed(cause)),
-        None => Ok((host, app)),
-    }
-}
-
-/// Why `host` cannot have schedules.
-pub(crate) fn obstacle(host: &Host) -> Result<Option<String>, whisp_client::Error> {
-    Ok((!rollout::is_supported(host)?).then(|| format!("a schedule {}", rollout::UNSUPPORTED)))
-}
-
-/// The schedules of `app`. There are none if the app is missing, or the host is too old to have any.
+/// The schedules of `app`. There are none if the app is missing.
 pub(crate) fn read(host: &Host, app: &str) -> Result<Vec<AppSchedule>, whisp_client::Error> {
     Ok(read_with_pauses(host, app)?.into_iter().map(|listed| listed.schedule).collect())
 }
 
 pub(crate) fn read_with_pauses(host: &Host, app: &str) -> Result<Vec<AppScheduleStatus>, whisp_client::Error> {
     match host.client.get_as(&host::route("schedules", &host.own(app))) {
-        // Release 0.3 refuses unknown routes to roles below owner.
-        Err(error) if matches!(error.status(), Some(403..=405)) => Ok(Vec::new()),
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
         listed => listed.map_err(|error| error.context(format_args!("cannot read the schedules of app {app}"))),
     }
 }

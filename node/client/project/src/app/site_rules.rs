@@ -67,12 +67,6 @@ pub(super) fn login_in_archive(app: &App, archive: &FileTree) -> Option<String> 
     site_login::refusal(app, paths.iter().map(String::as_str), |path, limit| archive.head(path, limit))
 }
 
-/// The warning for a cluster that may have nodes of release 0.3, if the uploaded `files` have rules.
-pub(super) fn old_nodes_warning(files: &[String]) -> Option<String> {
-    let found = files.iter().find(|path| path.rsplit('/').next().is_some_and(|name| RULE_FILES.contains(&name)))?;
-    Some(format!("nodes before Whisp 0.4 do not apply {found}, and serve it like any other file"))
-}
-
 #[cfg(test)]
 mod tests {
     use whisp_plan::PlanSettings;

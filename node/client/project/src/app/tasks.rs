@@ -13,6 +13,7 @@ use serde_json::json;
 use whisp_client::{
     Route,
     commands::table::{cell, print_table, time_cell},
+    oldest_host,
     output::{self as terminal, bold},
     platform,
 };
@@ -107,7 +108,6 @@ impl Run {
     fn submit(&self, host: &Host, name: &str) -> Result<ActivationId, Error> {
         let command = shell_command(&self.command);
         let body = TaskRequest { app: name.to_owned(), command, timeout_ms: self.timeout, retries: self.retries };
-        // Earlier releases refuse an unknown member of the body.
         let route = route(host).query("interactive", !self.detach);
         let reply = host.client.post(&route, &body).map_err(|error| match error {
             whisp_client::Error::Unreachable(_) => {
@@ -286,8 +286,9 @@ fn request_error(host: &Host, error: whisp_client::Error, context: &str) -> whis
         return error.context(context);
     }
     whisp_client::Error::Failed(format!(
-        "{} does not run tasks; they need a newer release of Whisp on every node, and `whisp cluster finalize`",
-        host.client.host()
+        "{} does not run tasks: {}",
+        host.client.host(),
+        oldest_host::needed_for("a task")
     ))
 }
 

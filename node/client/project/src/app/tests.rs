@@ -112,10 +112,11 @@ fn an_executable_is_uploaded_with_its_folder_or_alone() {
 }
 
 #[test]
-fn release_0_3_gets_what_its_own_client_sent() {
+fn a_host_without_builds_gets_what_a_first_start_can_install() {
     let fitted = |files: Files<'_>| {
         let folder = folder(files);
-        Arc::new(bundle_at(folder.path(), &[]).unwrap()).fit(&BuildSupport::default()).unwrap()
+        let support = BuildSupport { obstacle: Some("No.".to_owned()), ..BuildSupport::default() };
+        Arc::new(bundle_at(folder.path(), &[]).unwrap()).fit(&support).unwrap()
     };
     let flask = fitted(&[("app.py", "app = Flask(__name__)")]);
     let archive = build::zip_tree(flask.code.as_ref().unwrap()).unwrap();

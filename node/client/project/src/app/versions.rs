@@ -48,7 +48,7 @@ impl Rollback {
 
 /// The newest kept version that has served with the commit `hash`.
 fn version_of_commit(target: &Target, hash: &str) -> Result<String, Error> {
-    let (host, name) = open(target)?;
+    let (host, name, _) = target.open()?;
     let mut versions = read(&host, &name)?;
     versions.retain(|version| version.rollout.state == RolloutPhase::Succeeded);
     versions.retain(|version| version.rollout.commit.as_deref().is_some_and(|it| commit::matches(hash, it)));
@@ -70,7 +70,7 @@ pub(super) fn roll_out(
     request: &RolloutChange,
     describe: fn(&RolloutStatus) -> String,
 ) -> Result<(), Error> {
-    let (host, name) = open(target)?;
+    let (host, name, _) = target.open()?;
     rollout::wait_for_earlier(&host, &name)?;
     rollout::explain_interruption(&name);
     let start = |id: &str| host.client.put(&rollout::route(&host, &name).query("id", id), request);
@@ -87,21 +87,13 @@ pub(super) fn roll_out(
 }
 
 pub(super) fn abort(target: &Target) -> Result<(), Error> {
-    let (host, name) = open(target)?;
+    let (host, name, _) = target.open()?;
     let aborted = rollout::abort(&host, &name)
         .map_err(|error| error.context(format_args!("cannot abort a rollout of {name}")))?;
     if target.connection.json {
         return Ok(output::json(&json!({ "name": name, "aborted": aborted.version, "version": aborted.previous }))?);
     }
     Ok(output::ok(format_args!("aborted the rollout of version {} of app {}", bold(&aborted.version), bold(&name)))?)
-}
-
-fn open(target: &Target) -> Result<(Host, String), Error> {
-    let (host, name, _) = target.open()?;
-    if !rollout::is_supported(&host)? {
-        return Err(Error::Failed(format!("this command {}", rollout::UNSUPPORTED)));
-    }
-    Ok((host, name))
 }
 
 pub(super) fn list(target: &Target) -> Result<(), Error> {
@@ -136,7 +128,7 @@ struct Entry {
     weight: u8,
     #[serde(skip)]
     has_failed: bool,
-    /// The default for a version from below feature level 4.
+    /// The default for a version that was stored without a rollout.
     #[serde(skip)]
     rollout: RolloutStatus,
     json: Value,

@@ -64,7 +64,7 @@ impl Planner<'_> {
         let mut differences: Vec<String> = dropped.iter().map(|key| format!("annotation {key}")).collect();
         let build = bundle.build_request(self.no_cache);
         differences.extend((build.no_cache && stored.is_some()).then(|| "build".to_owned()));
-        // Below feature level 4, an interrupted deployment leaves its version stored, but without requests.
+        // The stored version may be a canary that gets no requests.
         if stored.is_some() && host.canary(&host.own(name))?.is_some_and(|canary| canary.candidate.weight == 0) {
             differences.push("not in service".to_owned());
         }

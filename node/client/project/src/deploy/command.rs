@@ -93,10 +93,9 @@ pub(crate) fn deploy(
     let options =
         Options { removal, force: common.force, no_cache, strict, is_applied, safety, unchanged: &BTreeSet::new() };
     let apps: Vec<&Entity> = project.entities.iter().filter(|entity| is_applied && entity.app().is_some()).collect();
-    let mut has_rollouts = false;
+    let has_rollouts = !apps.is_empty();
     let (host, plan) = common.prepare(&project, problems, |host| {
-        has_rollouts = !apps.is_empty() && rollout::is_supported(host)?;
-        for app in apps.iter().filter(|_| has_rollouts) {
+        for app in &apps {
             rollout::wait_for_earlier(host, &app.name)?;
         }
         let mut plan = Plan::deployment(host, &project, &options)?;
@@ -122,7 +121,7 @@ pub(crate) fn deploy(
     if !common.dry_run {
         report.urls.splice(0..0, endpoints(&host, &project)?);
     }
-    for app in apps.iter().filter(|app| has_rollouts && report.changes.iter().any(|change| change.name == app.name)) {
+    for app in apps.iter().filter(|app| report.changes.iter().any(|change| change.name == app.name)) {
         processes::note_stopped_workers(&host, &app.name, &processes::of(&app.annotations));
     }
     let changed = || report.changes.iter().filter(|change| change.operation == Operation::Create);

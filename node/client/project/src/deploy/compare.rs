@@ -33,7 +33,7 @@ pub(super) fn is_same(declared: &Value, stored: &Value) -> bool {
     }
 }
 
-/// OpenWhisk and older releases merge the `inherited` parameters of a package into `stored`, or return ciphertexts. Only
+/// OpenWhisk merges the `inherited` parameters of a package into `stored`, or returns ciphertexts. Only
 /// then do the markers' digests decide, which differ between keys.
 pub(super) fn inputs(declared: &Inputs, marker: &Marker, stored: &Stored, inherited: &[Parameter]) -> Vec<String> {
     let parameters: BTreeMap<&String, &Parameter> =

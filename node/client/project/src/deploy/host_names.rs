@@ -65,10 +65,7 @@ impl Planner<'_> {
             // A deployment exits with the code of the refused claim.
             Availability::Refused(error) if self.is_applied => return Err(error),
             Availability::Refused(error) => self.problems.push(entity.at.problem(error.to_string())),
-            Availability::Unknown if !self.is_applied => {
-                self.warnings.push(format!("a host before Whisp 0.6 cannot tell whether the host name {name} is free"));
-            }
-            Availability::Unknown | Availability::Free => {}
+            Availability::Free => {}
         }
         Ok(())
     }

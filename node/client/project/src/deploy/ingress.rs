@@ -23,10 +23,6 @@ impl Planner<'_> {
         step: Option<Step>,
     ) -> Result<Option<Step>, Error> {
         let (host, name) = (self.host, &entity.name);
-        if let Some(cause) = ingress::obstacle(host, app.ingress)? {
-            self.problems.push(entity.at.problem(cause));
-            return Ok(step);
-        }
         let stored = match ingress::read(host, name) {
             Ok(report) => report.settings,
             // The app or its package is missing, or the name is in use, which the step reports.

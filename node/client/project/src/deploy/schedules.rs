@@ -1,13 +1,13 @@
 //! Plans the schedules of apps, and the removal of those of functions.
 //!
-//! From feature level 5, an app's new version carries its schedules, and the host applies them when that version serves.
+//! An app's new version carries its schedules, and the host applies them when that version serves.
 //! The requests that follow a rollout then only repeat this, and report a schedule that a limit has refused.
 
 use std::collections::BTreeSet;
 
 use protocol::app::Form;
 use serde_json::json;
-use whisp_client::Error;
+use whisp_client::{Error, oldest_host};
 use whisp_cron::{DeclaredSchedules, ScheduleSettings};
 
 use super::{
@@ -28,7 +28,7 @@ use crate::{
 /// Adds to `plan` the deletion of the trigger and rule of each function that has lost its `schedule`. They are part of
 /// the function, so this needs no `--prune`.
 pub(super) fn add_removals(host: &Host, project: &Project, plan: &mut Plan) -> Result<(), Error> {
-    // Such a host is too old to have any.
+    // OpenWhisk has none.
     if !host.shows_own_parameters {
         return Ok(());
     }
@@ -63,46 +63,31 @@ pub(super) fn add_removals(host: &Host, project: &Project, plan: &mut Plan) -> R
 }
 
 /// Gives the app's schedules to the version that `step` stores, if there is one.
-fn declare_in_version(host: &Host, app: &App, step: &mut Step) -> Result<(), Error> {
+fn declare_in_version(app: &App, step: &mut Step) {
     for request in &mut step.requests {
         if let Request::App { release: Some(release), .. } = request
             && let Some(annotations) = release.body["annotations"].as_array_mut()
-            && has_level_5(host)?
         {
             let deployment = jiff::Timestamp::now().to_string();
             let declared = DeclaredSchedules { deployment, schedules: app.schedules.clone() };
             annotations.push(json!({ "key": DeclaredSchedules::ANNOTATION, "value": declared }));
         }
     }
-    Ok(())
 }
 
 pub(super) fn stays_paused(name: &str) -> String {
     format!("the schedule {name} stays paused; `whisp schedule resume {name}` continues it")
 }
 
-/// For a host that has apps.
-fn has_level_5(host: &Host) -> Result<bool, Error> {
-    Ok(host.client.build_support()?.versioned_schedules)
-}
-
 impl Planner<'_> {
-    /// Reports what the host lacks, if `trigger` is a function's schedule. OpenWhisk would misread its months. Returns
-    /// whether the host may ignore an input of the alarm.
-    pub(super) fn check_function_schedule(&mut self, trigger: &Entity) -> Result<bool, Error> {
-        let Some(function) = function_schedule::function_of(&trigger.name, &trigger.annotations) else {
-            return Ok(false);
-        };
-        if let Some(cause) = schedule::obstacle(self.host)? {
+    /// Refuses a function's schedule on OpenWhisk, which would misread its months.
+    pub(super) fn check_function_schedule(&mut self, trigger: &Entity) -> Result<(), Error> {
+        let is_schedule = function_schedule::function_of(&trigger.name, &trigger.annotations).is_some();
+        if is_schedule && !self.host.client.build_support()?.versioned_schedules {
+            let cause = oldest_host::needed_for("a schedule");
             self.problems.push(trigger.at.problem(format!("{cause}; for this host, declare a trigger and a rule")));
-            return Ok(true);
         }
-        if has_level_5(self.host)? {
-            return Ok(false);
-        }
-        let remedy = "deploy again once the host has feature level 5";
-        self.warnings.push(format!("the runs of {function} may lack `scheduledTime`; {remedy}"));
-        Ok(true)
+        Ok(())
     }
 
     /// Adds the changes of the app's schedules to its `step`.
@@ -113,14 +98,11 @@ impl Planner<'_> {
         mut step: Option<Step>,
     ) -> Result<Option<Step>, Error> {
         let (host, name) = (self.host, &entity.name);
-        if !app.schedules.is_empty() {
-            if app.bundle.as_ref().is_some_and(|bundle| bundle.app.form == Form::Static) {
-                self.problems.push(entity.at.problem("a static site has no processes; remove `schedules`".to_owned()));
-            }
-            self.problems.extend(schedule::obstacle(host)?.map(|cause| entity.at.problem(cause)));
+        if !app.schedules.is_empty() && app.bundle.as_ref().is_some_and(|bundle| bundle.app.form == Form::Static) {
+            self.problems.push(entity.at.problem("a static site has no processes; remove `schedules`".to_owned()));
         }
         if let Some(step) = &mut step {
-            declare_in_version(host, app, step)?;
+            declare_in_version(app, step);
         }
         let mut add = |detail: String, request: Request| {
             let step = step.get_or_insert_with(|| Step::new(Operation::Update, EntityKind::Action, name, Vec::new()));

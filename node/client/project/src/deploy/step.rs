@@ -208,10 +208,6 @@ impl Step {
                 warnings.extend(feed_warnings(name, &updated));
                 self.change.details.extend(updated.webhook_signature());
                 self.webhook_url = webhook_url(&updated, inputs);
-                if result(&updated)["replaced"] != true {
-                    let cause = "a node of an older release kept the inputs that the manifest omits";
-                    warnings.push(format!("feed {name}: {cause}; deploy with --force after the upgrade"));
-                }
             }
             Request::RecordFeed(feed, body) => record_feed(host, feed, &host.own(name), body.clone())?,
             Request::StopFeed(feed) => match client.feed(feed, &host.own(name), Lifecycle::Delete, &json!({})) {

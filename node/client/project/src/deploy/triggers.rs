@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use protocol::annotations::{FEED, ORDERED};
 use serde_json::{Value, json};
-use whisp_client::{Error, Lifecycle, Name, host_messages};
+use whisp_client::{Error, Lifecycle, Name, host_messages, oldest_host};
 
 use super::{
     Operation, compare, dependents,
@@ -36,7 +36,7 @@ enum FeedDrift {
 
 impl Planner<'_> {
     pub(super) fn trigger(&mut self, entity: &Entity, feed: Option<&Feed>) -> Result<Vec<Step>, Error> {
-        let is_provisional = self.check_function_schedule(entity)?;
+        self.check_function_schedule(entity)?;
         let stored = self.stored(entity)?;
         let (old_feed, new_feed) = (
             stored.as_ref().and_then(|stored| stored.feed(&self.host.namespace)),
@@ -69,8 +69,6 @@ impl Planner<'_> {
         let Some((feed, action)) = feed.zip(new_feed) else { return Ok(steps) };
         // Not keyed with the caller's key: a colleague's deployment, or a new key, must not restart the feed.
         let digest = marker::digest(&self.host.own(&entity.name).to_string(), &(&feed.inputs, &feed.inherited));
-        // The first deployment after the host's upgrade then writes the feed again.
-        let digest = if is_provisional { marker::digest(&digest, &"provisional") } else { digest };
         if old_digest.as_deref() == Some(host::HIDDEN) {
             self.warnings.push(format!("feed {}: comparing it needs the role 'deployer'", entity.name));
             return Ok(steps);
@@ -227,7 +225,7 @@ impl Planner<'_> {
         let (trigger, action) = (self.resolve(trigger), self.resolve(action));
         let is_ordered = entity.annotations.get(ORDERED).is_some_and(|value| value.as_bool() != Some(false));
         if is_ordered && !self.host.client.supports_ordering()? {
-            self.problems.push(entity.at.problem("an ordered rule needs Whisp 0.4 or later at feature level 4"));
+            self.problems.push(entity.at.problem(oldest_host::needed_for("an ordered rule")));
         }
         let mut body = body(entity, &entity.annotations, &self.marker(entity));
         (body["trigger"], body["action"]) = (trigger.to_string().into(), action.to_string().into());

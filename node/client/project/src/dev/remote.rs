@@ -130,8 +130,7 @@ impl Target for RemoteTarget {
             return Err(Error::invalid(problems));
         }
         let apps: Vec<&Entity> = project.entities.iter().filter(|entity| entity.app().is_some()).collect();
-        let has_rollouts = !apps.is_empty() && rollout::is_supported(host)?;
-        for app in apps.iter().filter(|_| has_rollouts) {
+        for app in &apps {
             rollout::wait_for_earlier(host, &app.name)?;
         }
         let mut kept = deployer.keep_dropped(project, &self.created);
@@ -150,7 +149,7 @@ impl Target for RemoteTarget {
         self.is_deploying.store(false, Ordering::SeqCst);
         let report = report?;
 
-        for app in apps.iter().filter(|app| has_rollouts && report.changes.iter().any(|it| it.name == app.name)) {
+        for app in apps.iter().filter(|app| report.changes.iter().any(|it| it.name == app.name)) {
             processes::note_stopped_workers(host, &app.name, &processes::of(&app.annotations));
         }
         Ok(report)

@@ -43,9 +43,6 @@ impl CheckFlags {
                 apps.iter().any(|app| app.outcome == TrialOutcome::Failed)
             }
             Err(error) => match (error.status(), self.check) {
-                (Some(404 | 405), true) => {
-                    return Err(Error::Failed(format!("--check needs a newer release of Whisp on {}", client.host())));
-                }
                 (_, true) => return Err(error.context("Unable to try the apps, so no secret was changed")),
                 // The host has no checks, or will refuse the secret for the same reason.
                 (Some(400..=405), false) => return Ok(()),

@@ -110,7 +110,7 @@ fn try_loading(update: &FunctionUpdate<'_, Definition>, flaws: &str) -> Result<P
 
 fn check(update: &FunctionUpdate<'_, Definition>) -> Result<Preparation, Error> {
     if !update.client.build_support()?.checks {
-        return Err(unchecked("The host is older than Whisp 0.5, or only simulates containers."));
+        return Err(unchecked("The host is not Whisp, or only simulates containers."));
     }
     let (outcome, preparation) = update.check()?;
     if let LoadOutcome::Failed(failure) = &outcome {

@@ -10,6 +10,7 @@ use crate::{
         lookup::{job::Job, progress},
         values::{Assignments, IdempotencyKey, Parameters},
     },
+    oldest_host,
     output::{self, bold, clean},
 };
 
@@ -138,10 +139,10 @@ impl Invoke {
     }
 }
 
-/// OpenWhisk and earlier releases would ignore the key.
+/// OpenWhisk would ignore the key.
 fn require_ordering_keys(client: &Client) -> Result<(), Error> {
     if !client.supports_ordering()? {
-        return Err(Error::Failed("The host does not support --ordering-key; it needs Whisp 0.4 or later".to_owned()));
+        return Err(Error::Failed(oldest_host::needed_for("--ordering-key")));
     }
     Ok(())
 }

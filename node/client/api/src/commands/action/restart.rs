@@ -4,7 +4,7 @@ use serde_json::json;
 use whisp_public_api::bodies::{Received, versions::RestartedFunction};
 
 use super::history::route;
-use crate::{Collection, Connection, Error, commands::entity::Target, output};
+use crate::{Collection, Connection, Error, commands::entity::Target, oldest_host, output};
 
 #[derive(Debug, clap::Args)]
 pub struct Restart {
@@ -23,7 +23,7 @@ impl Restart {
                 if error.is_not_found()
                     && target.client.get(&route(&target, "actions").query("code", false)).is_ok() =>
             {
-                return Err(Error::Failed("The host cannot restart actions; it needs Whisp 0.6 or later".to_owned()));
+                return Err(Error::Failed(oldest_host::needed_for("Restarting an action")));
             }
             reply => reply.map_err(target.unable("restart"))?,
         };

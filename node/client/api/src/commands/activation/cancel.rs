@@ -159,11 +159,7 @@ fn cancel_listed(
 
 pub(super) fn list_active(client: &Client, action: &Name) -> Result<Vec<ActiveActivation>, Error> {
     let route = Route::new(["namespaces", &action.namespace, "active-activations"]).query("name", action.relative());
-    match client.get_as(&route.clone().query("limit", MAX_LISTED)) {
-        // Before 0.7.0, a page has at most 200.
-        Err(error) if error.status() == Some(400) => client.list(&route, 0, MAX_LISTED),
-        whole => whole,
-    }
+    client.get_as(&route.query("limit", MAX_LISTED))
 }
 
 /// The activation that holds `key`, and then those that wait for it.

@@ -7,10 +7,8 @@ use super::{name_filter, time};
 use crate::{
     Client, Connection, DEFAULT_NAMESPACE, Error, Name, Route,
     commands::table::{cell, print_table},
-    output,
+    oldest_host, output,
 };
-
-const NEEDS_RELEASE: &str = "The host has no delayed calls; it needs Whisp 0.7 or later";
 
 #[derive(Debug, clap::Args)]
 pub struct Delayed {
@@ -85,6 +83,8 @@ fn route(namespace: &str) -> Route {
 }
 
 fn explain(error: Error) -> Error {
-    // An earlier release answers 403 for an unknown route, unless the key is an owner's.
-    if matches!(error.status(), Some(403..=405)) { Error::Failed(NEEDS_RELEASE.to_owned()) } else { error }
+    match error.status() {
+        Some(404 | 405) => Error::Failed(oldest_host::needed_for("a delayed call")),
+        _ => error,
+    }
 }

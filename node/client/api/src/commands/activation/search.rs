@@ -6,13 +6,11 @@ use serde_json::value::RawValue;
 use whisp_public_api::bodies::activations::ActivationPage;
 
 use super::record::{self, Activation};
-use crate::{Client, DEFAULT_NAMESPACE, Error, Route, units};
+use crate::{Client, DEFAULT_NAMESPACE, Error, Route, oldest_host, units};
 
 const STATUSES: [&str; 5] = ["success", "failure", "application-error", "developer-error", "internal-error"];
 /// What a limit of 0 stands for.
 const PAGE: usize = 200;
-/// What a host applies if it does not list its filters. It ignores the others.
-const ORIGINAL_FILTERS: [&str; 5] = ["q", "status", "cold", "minDuration", "cause"];
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Filters {
@@ -79,20 +77,13 @@ impl Filters {
         Ok(found.into_iter().skip(skip).collect())
     }
 
-    /// Fails unless the host has applied all filters. During an upgrade, any page can come from an older node.
     fn page(&self, client: &Client, route: &Route) -> Result<Page, Error> {
         let page: Page = client.get_as(route).map_err(|error| match self.chosen().next() {
-            Some(filter) if error.is_not_found() => Error::Failed(format!("{} needs a Whisp host", filter.flag)),
+            Some(filter) if error.is_not_found() => Error::Failed(oldest_host::needed_for(filter.flag)),
             _ => error,
         })?;
-        let is_applied = |filter: &Filter| match &page.filters {
-            Some(applied) => applied.iter().any(|parameter| parameter == filter.parameter),
-            None => ORIGINAL_FILTERS.contains(&filter.parameter),
-        };
-        match self.chosen().find(|filter| !is_applied(filter)) {
-            Some(filter) => Err(Error::Failed(format!("{} needs a newer release of Whisp on the host", filter.flag))),
-            None => Ok(page),
-        }
+        // A host that lists no filters has ignored some.
+        if page.filters.is_some() { Ok(page) } else { Err(oldest_host::refusal()) }
     }
 
     fn chosen(&self) -> impl Iterator<Item = Filter> {

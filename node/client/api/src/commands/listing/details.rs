@@ -136,7 +136,7 @@ fn find<'a, T>(
 ) -> Option<&'a T> {
     let by_name = lookup.get_or_init(|| match list() {
         Ok(entries) => Some(entries.into_iter().map(|entry| (name_of(&entry).clone(), entry)).collect()),
-        // OpenWhisk and earlier releases lack some of these listings.
+        // OpenWhisk lacks some of these listings.
         Err(error) if error.is_not_found() => None,
         Err(error) => {
             output::warning(format_args!("unable to list the {what}, so some details are missing: {error}"));

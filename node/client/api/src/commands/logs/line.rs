@@ -2,7 +2,7 @@
 
 use whisp_public_api::bodies::logs::LogLine;
 
-use crate::{DEFAULT_NAMESPACE, Error, Route, commands::activation::time, output};
+use crate::{DEFAULT_NAMESPACE, Error, Route, commands::activation::time, oldest_host, output};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -42,15 +42,6 @@ impl Selection {
             None => route,
         }
     }
-
-    /// Fails if `lines` are from a host that has ignored the filter. Such a host names no processes.
-    pub fn check_filtered(&self, lines: &[LogLine]) -> Result<(), Error> {
-        let is_filtered = self.process.is_some() || self.task.is_some();
-        if is_filtered && lines.iter().any(|line| line.process.is_none() && !line.is_note()) {
-            return Err(Error::Failed("--process and --task need a newer release of Whisp on the host".to_owned()));
-        }
-        Ok(())
-    }
 }
 
 pub(super) fn unix_ms(line: &LogLine) -> u64 {
@@ -84,7 +75,7 @@ pub(super) fn print(line: &LogLine, format: Format) -> Result<(), Error> {
 /// Explains the 404 of a host that lacks the routes.
 pub(super) fn explain(error: Error, what: &str) -> Error {
     if error.is_not_found() {
-        return Error::Failed(format!("This host cannot {what}; it is OpenWhisk or an older Whisp"));
+        return Error::Failed(format!("This host cannot {what}; {}", oldest_host::needed_for("that")));
     }
     error.context(format!("Unable to {what}"))
 }

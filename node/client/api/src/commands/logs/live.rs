@@ -127,7 +127,6 @@ impl LiveLogs {
             Start::Since(unix_ms) => route.query("since", unix_ms),
             Start::Cursor(cursor) => route.query("cursor", cursor),
         })?;
-        self.selection.check_filtered(&page.lines)?;
         if let Start::WholeTail(count) = self.start {
             stack_trace::keep_tail(&mut page.lines, count as usize);
         }

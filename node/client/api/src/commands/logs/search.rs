@@ -34,7 +34,6 @@ impl Search<'_> {
             let route = route.clone().query("limit", MAX_PAGE.min(self.limit - found.lines.len()));
             let route = found.next.iter().fold(route, |route, cursor| route.query("cursor", cursor));
             let page: LogSearchPage = client.get_as(&route)?;
-            self.selection.check_filtered(&page.lines)?;
             found.lines.extend(page.lines);
             found.warnings.extend(page.warnings);
             (found.next, found.searched_since) = (page.next, page.searched_since);

@@ -12,7 +12,7 @@ use super::progress;
 use crate::{
     Client, DEFAULT_NAMESPACE, Error, Route,
     commands::activation::{record::Activation, time},
-    output,
+    oldest_host, output,
 };
 
 /// The interval between two questions doubles from the first of these to the second.
@@ -46,10 +46,7 @@ impl Job {
     pub fn find(client: &Client, id: &str) -> Result<Self, Error> {
         let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "lookup"]).query("id", id);
         let json: Box<RawValue> = client.get_as(&route).map_err(|error| match error.status() {
-            // An earlier release answers 403 for an unknown route, unless the key is an owner's.
-            Some(403..=405) if !is_unknown_id(&error) => {
-                Error::Failed("This host cannot look up IDs; it needs Whisp 0.7 or later".to_owned())
-            }
+            Some(404 | 405) if !is_unknown_id(&error) => Error::Failed(oldest_host::needed_for("Looking up an ID")),
             _ => error,
         })?;
         let invalid = |_| Error::Failed("The response is not the result of a lookup; check the API host".to_owned());

@@ -17,7 +17,8 @@ use whisp_public_api::bodies::{
 
 use super::status::Status;
 use crate::{
-    Client, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, commands::activation::record::Activation, output,
+    Client, DEFAULT_NAMESPACE, Error, Method, Name, Reply, Route, commands::activation::record::Activation,
+    oldest_host, output,
 };
 
 /// How long one request is repeated.
@@ -45,20 +46,12 @@ pub(super) struct Limits {
     pub max_bytes: u64,
     /// What an input counts against the quota beyond its text.
     pub bytes_per_input: u64,
-    /// The ranges in one request for results. `None` if the host can only return them in order.
-    pub max_ranges: Option<usize>,
+    /// The ranges in one request for results.
+    pub max_ranges: usize,
 }
 
 /// The first and the last index of consecutive inputs.
 pub(super) type IndexRange = [u32; 2];
-
-impl Limits {
-    /// [`Self::max_ranges`], which `--unordered` needs.
-    pub fn require_ranges(&self) -> Result<usize, Error> {
-        let refusal = "--unordered needs Whisp 0.6 or later on the host, and an upgrade that is finalized";
-        self.max_ranges.ok_or_else(|| Error::Failed(refusal.to_owned()))
-    }
-}
 
 impl Maps {
     pub fn new(client: Client) -> Self {
@@ -81,7 +74,7 @@ impl Maps {
             max_request_inputs: limits.max_request_inputs as u64,
             max_bytes: limits.max_bytes,
             bytes_per_input: limits.bytes_per_input,
-            max_ranges: limits.max_ranges,
+            max_ranges: limits.max_ranges.ok_or_else(oldest_host::refusal)?,
         })
     }
 
@@ -191,12 +184,11 @@ impl Maps {
         }
     }
 
-    /// Tells a host without maps from a missing map or role: every key may list maps.
+    /// Tells a host without maps from a missing map: every key may list maps.
     fn explain(&self, error: Error) -> Error {
-        // An earlier release answers 403 for an unknown route, unless the key is an owner's.
-        let is_refusal = |error: &Error| matches!(error.status(), Some(403..=405));
+        let is_refusal = |error: &Error| matches!(error.status(), Some(404 | 405));
         if is_refusal(&error) && self.client.get(&route().query("limit", 1)).is_err_and(|error| is_refusal(&error)) {
-            return Error::Failed("The host does not support maps; it needs Whisp 0.5 or later".to_owned());
+            return Error::Failed(oldest_host::needed_for("a map"));
         }
         error
     }

@@ -23,7 +23,7 @@ pub fn map_of(client: &Client, id: &str) -> Option<String> {
 
 /// Cancels the running maps of `action`, and tells `cancelled` the ID of each.
 pub fn cancel_maps(client: &Client, action: &Name, mut cancelled: impl FnMut(&str)) -> Result<(), Error> {
-    // A host before 0.5 has no maps, and no key may cancel the work of another namespace.
+    // OpenWhisk has no maps, and no key may cancel the work of another namespace.
     let first = Route::new(["namespaces", &action.namespace, "maps"]).query("limit", 1);
     if client.get(&first).is_err_and(|error| matches!(error.status(), Some(400..=405))) {
         return Ok(());

@@ -126,12 +126,8 @@ impl<'a> Writer<'a> {
     /// Set if results are read past unfinished inputs. A list of the failures so far is in order anyway.
     fn max_ranges(&self) -> Result<Option<usize>, Error> {
         let Selection { follow, failed, unordered, .. } = self.selection;
-        Ok(match (unordered, failed && !follow) {
-            _ if self.first.state.has_ended() => None,
-            (true, _) => Some(self.maps.limits()?.require_ranges()?),
-            (false, true) => self.maps.limits()?.max_ranges,
-            (false, false) => None,
-        })
+        let reads_ahead = (unordered || failed && !follow) && !self.first.state.has_ended();
+        Ok(if reads_ahead { Some(self.maps.limits()?.max_ranges) } else { None })
     }
 
     /// Returns the final status, or `None` if the output lacks inputs that were unfinished.

@@ -93,9 +93,6 @@ impl Start {
         let definition = NewMap { action, inputs: None, parameters, parallel, retries, max_failures, batch, then };
         let maps = Maps::with_idempotency_key(target.client.clone(), self.idempotency_key.clone());
         let limits = maps.limits().map_err(target.unable("map"))?;
-        if self.options.unordered {
-            limits.require_ranges()?;
-        }
         let interrupt = Interrupt::listen()?;
         let inputs = self.file.check(limits_beside(definition.parameters.as_ref(), limits)?)?;
         let total = inputs.count();
@@ -133,9 +130,6 @@ impl Rerun {
     pub(super) fn run(self) -> Result<(), Error> {
         let Selected { id, connection } = &self.map;
         let (maps, settings) = (Maps::new(connection.client()?), self.options.settings()?);
-        if self.options.unordered {
-            maps.limits().map_err(unable("rerun", id))?.require_ranges()?;
-        }
         let previous = maps.status(id).map_err(unable("rerun", id))?;
         let interrupt = Interrupt::listen()?;
         interrupt.advise(&may_have_started(id));

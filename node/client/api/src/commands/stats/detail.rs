@@ -28,8 +28,7 @@ pub fn paragraphs(stats: &CallStats, name: &str, period_flags: &str) -> Vec<Stri
     }
     paragraphs.extend(error_periods(stats));
     if stats.total.errors() > 0 {
-        let filter = if stats.knows_http_statuses() { "--errors" } else { "--status failure" };
-        let command = format!("whisp activation list {} {filter} {period_flags}", quote(name));
+        let command = format!("whisp activation list {} --errors {period_flags}", quote(name));
         paragraphs.push(output::advice(format_args!("To list the errors that have a record, run `{command}`.")));
     }
     paragraphs

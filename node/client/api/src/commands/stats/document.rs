@@ -20,9 +20,6 @@ pub fn caveats(stats: &CallStats) -> Option<String> {
         }
         _ => lines.push(format!("These figures {FROM_RECORDS}")),
     }
-    if !stats.knows_http_statuses() {
-        lines.push("The host is older than Whisp 0.6, so it does not count a 5xx response as an error.".to_owned());
-    }
     if stats.overflowed {
         lines.push(format!("Too many functions were called to count each, so some calls are under {OTHER}."));
     }

@@ -53,9 +53,8 @@ fn figures_from_records_say_so() {
         &["(other)", &format!("before {} come from stored records", time::local(60_000))],
     );
 
-    let old = stats(&json!({ "total": { "activations": 4, "failures": 1 }, "truncated": true }));
-    assert_has(caveats(&old).as_slice(), &["These figures come from stored records", "5xx", "truncated"]);
-    assert_has(&detail::paragraphs(&old, "f", ""), &["Errors 1 (25.0%)", "f --status failure"]);
+    let truncated = stats(&json!({ "truncated": true }));
+    assert_has(caveats(&truncated).as_slice(), &["These figures come from stored records", "truncated"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! An app's status, workers and tasks as text. A host of release 0.3.0 reports none of them.
+//! An app's status, workers and tasks as text.
 
 use whisp_client::{
     commands::table::{cell, print_table, time_cell},
@@ -164,7 +164,5 @@ mod tests {
             let app = json!({ "serving": serving, "candidate": candidate, "weight": 10, "rollout": rollout });
             assert_eq!(versions(&serde_json::from_value(app).unwrap()), expected);
         }
-        let old = serde_json::from_value(json!({ "version": "3" })).unwrap();
-        assert_eq!(versions(&old), "3", "a host of release 0.3.0");
     }
 }

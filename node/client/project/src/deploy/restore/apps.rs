@@ -43,7 +43,7 @@ impl AppSnapshot {
                 output::warning(format_args!("the effects of the release command of {name} are not undone"));
             }
         }
-        if has_new_version && rollout::is_supported(host)? {
+        if has_new_version {
             rollout::wait_for_earlier(host, name)?;
         }
         let Some(before) = &self.existing else {

@@ -27,10 +27,6 @@ export function isActive(rollout?: Rollout | null): boolean {
   return rollout != null && rollout.state !== 'succeeded' && rollout.state !== 'failed';
 }
 
-/** False until an upgrade from release 0.3.0 is finalized. */
-export async function hasRollouts(app: string): Promise<boolean> {
-  return 'rollout' in (await request<object>('GET', apiPath('apps', app)));
-}
 
 /** Resolves once the new version serves, and rejects with the cause if it has failed. */
 export async function rollOut(app: string, change: Change): Promise<void> {

@@ -68,8 +68,6 @@ export interface Activation extends ActivationSummary {
 export interface ActivationPage {
   activations: ActivationSummary[];
   next: string | null;
-  /** Those that the node knows. Release 0.5.0 sends none, and ignores `errors` and `httpStatus`. */
-  filters?: string[];
   scanned: number;
   scannedSince: number | null;
 }

@@ -11,7 +11,7 @@ const LIMITS: Limits = Limits {
     max_request_inputs: 100_000,
     max_bytes: 1 << 30,
     bytes_per_input: 10,
-    max_ranges: None,
+    max_ranges: 1,
 };
 
 fn file(name: &str) -> InputFile {

@@ -4,7 +4,7 @@ import { useState } from 'react';
 import { replaces } from '../../api/dependents';
 import { apiPath, request } from '../../api/http';
 import { useApi } from '../../api/queries';
-import { hasRollouts, isActive, rollOut, type Rollout } from '../../api/rollouts';
+import { isActive, rollOut, type Rollout } from '../../api/rollouts';
 import {
   Badge,
   Button,
@@ -268,7 +268,7 @@ function RollbackDialog({ name, isApp, target, onClose }: RollbackProps) {
   const [force, setForce] = useState(false);
   async function rollBack() {
     const body = { version: selector(target), force };
-    if (isApp && (await hasRollouts(name))) await rollOut(name, { operation: 'rollback', ...body });
+    if (isApp) await rollOut(name, { operation: 'rollback', ...body });
     else await request('POST', apiPath('versions', name), { body });
     toast(`Restored version ${target.version}`);
   }
@@ -282,7 +282,7 @@ function RollbackDialog({ name, isApp, target, onClose }: RollbackProps) {
     >
       <p>
         Its code, parameters, annotations and limits become a new version, which receives all traffic.{' '}
-        {isApp && <RolloutHint app={name} />}
+        {isApp && <RolloutHint />}
       </p>
       <Switch label="Force, even if it allows more than the current version" value={force} onChange={setForce} />
     </ConfirmDialog>

@@ -8,7 +8,6 @@ import {
   Command,
   EmptyState,
   Loaded,
-  Notice,
   SearchField,
   Select,
   Switch,
@@ -109,8 +108,6 @@ export function ActivationList({ action, isApp }: { action?: string; isApp?: boo
   const { search, dropOlder } = useActivationSearch({ ...chosen, name: action ?? chosen.name }, period, isLive);
   const rows = useMemo(() => search.data?.pages.flatMap((page) => page.activations) ?? [], [search.data]);
   const searchedSince = search.data?.pages.at(-1)?.scannedSince;
-  const isIgnored =
-    (chosen.status === 'failure' || chosen.httpStatus !== '') && search.data?.pages.some((page) => !page.filters);
 
   function onLiveChange(next: boolean) {
     if (next) dropOlder();
@@ -172,7 +169,6 @@ export function ActivationList({ action, isApp }: { action?: string; isApp?: boo
           <Switch label="Live" value={isLive} onChange={onLiveChange} />
         </span>
       </div>
-      {isIgnored && <Notice tone="warning">An older node answered, which cannot filter by this status.</Notice>}
       <Loaded query={search}>
         {() => (
           <Table

@@ -38,7 +38,7 @@ export interface App {
   updated: number;
   url: string | null;
   hosts: Host[];
-  /** `null` during the first deployment. A node of release 0.3.0 sends none of these members. */
+  /** `null` during the first deployment. */
   serving?: string | null;
   /** The version in a rollout or canary. */
   candidate?: string | null;

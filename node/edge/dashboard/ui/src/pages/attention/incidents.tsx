@@ -1,5 +1,5 @@
 /** The failures that the cluster has seen, and that have not recovered. */
-import { apiPath, hasStatus } from '../../api/http';
+import { apiPath } from '../../api/http';
 import { useApi } from '../../api/queries';
 import { LinkButton, Notice, Time } from '../../components';
 import { plural } from '../../format';
@@ -36,8 +36,7 @@ export function useFailedWork(names: string[]): OpenIncident[] {
 export function FailedWorkNotices({ names }: { names: string[] }) {
   const { error } = useIncidents();
   const failed = useFailedWork(names);
-  // The route answers 400 until an upgrade is finalized, which the overview reports.
-  if (error && !hasStatus(error, 400) && names.length > 0) {
+  if (error && names.length > 0) {
     return <Notice tone="warning">Background work could not be checked. {error.message}</Notice>;
   }
   return failed.slice(0, MAX_NOTICES).map(({ name, process, count, last, message, activationId }) => (

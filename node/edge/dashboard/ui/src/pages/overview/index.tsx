@@ -4,7 +4,7 @@ import { Card, Command, EmptyState, LinkButton, Loaded, Notice, Page } from '../
 import { links } from '../../links';
 import { useAppsWithStatus } from '../apps/api';
 import { Attention } from '../attention/Attention';
-import { isUnsupported, useSize } from '../state/api';
+import { useSize } from '../state/api';
 import { SizeStats } from '../state/SizeStats';
 import { useStats } from '../stats/api';
 import { Coverage } from '../stats/Coverage';
@@ -45,7 +45,7 @@ export function OverviewSection() {
 
 function StoredState() {
   const { data, error } = useSize();
-  if (error && !isUnsupported(error)) {
+  if (error) {
     return <Notice tone="warning">The size of the stored state is unknown. {error.message}</Notice>;
   }
   return data && data.keys > 0 && <SizeStats size={data} />;

@@ -5,7 +5,7 @@
 import { ifUnchanged } from '../../api/entities';
 import { request } from '../../api/http';
 import { childrenOf, memberOf, sourceOf } from '../../api/json';
-import { hasRollouts, rollOut } from '../../api/rollouts';
+import { rollOut } from '../../api/rollouts';
 import type { Entity } from '../../api/types';
 
 export interface Target {
@@ -50,7 +50,7 @@ export async function changeParameter(target: Target, key: string, from?: Parame
   const { entity, parameters } = await readParameters(path, 'own');
   const current = parameters.find((parameter) => parameter.key === key);
   if ((current && entryOf(current)) !== (from && entryOf(from))) throw new Conflict(current);
-  if (app && (await hasRollouts(app))) return changeVariable(app, key, to);
+  if (app) return changeVariable(app, key, to);
   const next = current ? parameters.map((parameter) => (parameter === current ? to : parameter)) : [...parameters, to];
   const entries = next.flatMap((parameter) => (parameter ? entryOf(parameter) : []));
   // An update keeps whatever it leaves out: code, annotations, limits, a binding's provider and a trigger's rules.

@@ -92,7 +92,7 @@ export function EditParameter({ target, row, taken, onClose }: Props & { row?: R
       )}
       {target.app && (
         <p className="hint">
-          It is an environment variable. <RolloutHint app={target.app} />
+          It is an environment variable. <RolloutHint />
         </p>
       )}
     </FormDialog>
@@ -110,7 +110,7 @@ export function DeleteParameter({ target, row, onClose }: Props & { row: Row }) 
       onClose={onClose}
     >
       <p>
-        The {target.app ? 'app' : target.kind} no longer has this value. {target.app && <RolloutHint app={target.app} />}
+        The {target.app ? 'app' : target.kind} no longer has this value. {target.app && <RolloutHint />}
       </p>
     </ConfirmDialog>
   );

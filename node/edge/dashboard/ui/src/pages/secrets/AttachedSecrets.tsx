@@ -3,7 +3,7 @@ import { useState } from 'react';
 import { replaces } from '../../api/dependents';
 import { ifUnchanged } from '../../api/entities';
 import { apiPath, request } from '../../api/http';
-import { hasRollouts, rollOut } from '../../api/rollouts';
+import { rollOut } from '../../api/rollouts';
 import type { Action } from '../../api/types';
 import { Badge, Button, Card, FormDialog, Loaded, Notice, Switch, toast } from '../../components';
 import { href } from '../../router';
@@ -50,7 +50,7 @@ function ChooseSecrets({ name, action, onClose }: Props & { onClose: () => void 
     const path = apiPath('actions', name);
     const current = await request<Action>('GET', path, { query: { code: false } });
     const value = [...new Set([...secretsOf(current), ...switched.keys()])].filter((it) => switched.get(it) ?? true);
-    if (isApp(current) && (await hasRollouts(name))) {
+    if (isApp(current)) {
       const added = value.filter((it) => !secretsOf(current).includes(it));
       const unset = secretsOf(current).filter((it) => !value.includes(it));
       if (added.length + unset.length > 0) await rollOut(name, { operation: 'env', secrets: added, unset });
@@ -70,7 +70,7 @@ function ChooseSecrets({ name, action, onClose }: Props & { onClose: () => void 
     >
       <p className="muted">
         Each becomes an environment variable. Create them under <a href={href(['secrets'])}>Secrets</a>.{' '}
-        {isApp(action) && <RolloutHint app={name} />}
+        {isApp(action) && <RolloutHint />}
       </p>
       <Loaded query={secrets}>
         {(existing) =>

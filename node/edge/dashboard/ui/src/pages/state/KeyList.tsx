@@ -18,7 +18,7 @@ import {
 import { plural } from '../../format';
 import { links } from '../../links';
 import { setQueryParams, useQueryParam } from '../../router';
-import { CONTAINER, isUnsupported, useSize } from './api';
+import { CONTAINER, useSize } from './api';
 import { SetKey } from './dialogs';
 import { SizeStats } from './SizeStats';
 
@@ -41,20 +41,14 @@ export function KeyList() {
   );
   return (
     <Page title="State" description="The key-value store of this namespace's actions and apps." actions={create}>
-      {isUnsupported(size.error) ? (
-        <EmptyState icon="state" title="Not available yet">
-          {size.error?.message}
-        </EmptyState>
-      ) : (
-        <Loaded query={size}>
-          {(loaded) => (
-            <>
-              <SizeStats size={loaded} />
-              <Keys />
-            </>
-          )}
-        </Loaded>
-      )}
+      <Loaded query={size}>
+        {(loaded) => (
+          <>
+            <SizeStats size={loaded} />
+            <Keys />
+          </>
+        )}
+      </Loaded>
       {isCreating && <SetKey onClose={() => setCreating(false)} />}
     </Page>
   );

@@ -1,6 +1,6 @@
 import { useQuery } from '@tanstack/react-query';
 
-import { hasStatus, requestBytes } from '../../api/http';
+import { requestBytes } from '../../api/http';
 import { useApi } from '../../api/queries';
 
 export const CONTAINER = '/api/v1/state/containers/_';
@@ -32,11 +32,6 @@ export function keyPath(key: string): string {
 
 export function useSize() {
   return useApi<Size>(CONTAINER);
-}
-
-/** Whether `error`, of `useSize`, says that the cluster is below feature level 3. Nothing else gets 400. */
-export function isUnsupported(error: unknown): boolean {
-  return hasStatus(error, 400);
 }
 
 export function useEntry(key: string) {

@@ -22,7 +22,6 @@ export interface Scope {
 
 export type Percentiles = Record<'p50' | 'p95' | 'p99' | 'max', number>;
 
-/** During an upgrade, a node of release 0.5.0 can answer, which sends none of the optional members. */
 export interface Figures {
   activations: number;
   failures: number;
