@@ -30,7 +30,7 @@ pub struct Timing {
     pub running: ClusterTimers,
     /// The timers for a node that configures none.
     pub cluster: ClusterTimers,
-    /// Whether the cluster's level lets nodes run different timers.
+    /// Whether nodes may run different timers. It is always true, and release 0.7.0 reads it.
     pub may_differ: bool,
     /// Median duration of the receiver's recent fsyncs, in microseconds.
     pub fsync_us: u64,

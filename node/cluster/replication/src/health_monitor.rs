@@ -17,10 +17,7 @@ use parking_lot::Mutex;
 use protocol::NodeId;
 use tokio::{runtime::Handle, time::MissedTickBehavior};
 use whisp_base::task::boxed;
-use whisp_transport::{
-    liveness::Members,
-    peers::{Detours, PeerError},
-};
+use whisp_transport::{liveness::Members, peers::PeerError};
 
 use self::{
     detectors::{DiskDetector, LinkDetector, STALL_AFTER, Tick, TrafficDetector},
@@ -252,7 +249,7 @@ impl HealthMonitor {
         let valid_for = if self.peers.is_empty() { Duration::MAX } else { STALL_AFTER as u32 * TICK };
         if let Some(before) = self.groups.shared_health().replace(health, valid_for) {
             let after = self.groups.health();
-            self.groups.peers().set_detours(Detours { via: after.detours() });
+            self.groups.peers().set_detours(after.detours());
             self.log_changes(&before, &after);
         }
     }

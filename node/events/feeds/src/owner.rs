@@ -55,10 +55,9 @@ impl Owner {
 impl Context {
     /// The owner of the feed that `creator` made in `namespace`, and that is stored at `revision`. Blocking.
     pub fn owner(&self, creator: &str, namespace: &EntityName, revision: Revision) -> Result<Owner, Unavailable> {
-        let as_creator = self.user(creator, namespace)?;
-        let (owner, deletion) = (self.or_colleague(as_creator, namespace)?, UserDeletion::last_user_key(namespace));
+        let owner = self.or_colleague(self.user(creator, namespace)?, namespace)?;
         // Feeds are deleted in the background, and a new user may get the name before that.
-        let deleted_at = self.revision(&UserDeletion::meta_key(&deletion))?;
+        let deleted_at = self.revision(&UserDeletion::meta_key(&UserDeletion::last_user_key(namespace)))?;
         Ok(if deleted_at.is_some_and(|deleted_at| deleted_at.0 > revision.0) { Owner::Deleted } else { owner })
     }
 

@@ -227,5 +227,3 @@ impl Event {
         Some(OrderingKeys::single(&key))
     }
 }
-
-impl Batch {}

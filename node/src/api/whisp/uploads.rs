@@ -56,8 +56,7 @@ pub async fn get(call: &Call, namespace: EntityName, hash: &str) -> Result<HttpR
 /// Every route answers 403 for another namespace.
 fn own(call: &Call, namespace: &EntityName) -> Result<Uploads, ApiError> {
     call.must_own(namespace, namespace)?;
-    let uploads = Uploads::new(&call.state.entities, namespace);
-    Ok(uploads)
+    Ok(Uploads::new(&call.state.entities, namespace))
 }
 
 fn parse_hash(text: &str) -> Result<ChunkHash, ApiError> {

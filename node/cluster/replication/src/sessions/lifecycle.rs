@@ -122,9 +122,8 @@ pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, Session
     }
     // The network that cost this node its session is likely to delay a request until after its retry has succeeded.
     // `ReopenSession` makes such a duplicate harmless.
-    let reopen = mine.map(|expired| MetaCommand::ReopenSession { expired, node_name: node_name.to_owned() });
-    match reopen {
-        Some(reopen) => open_with(groups, reopen).await,
+    match mine {
+        Some(expired) => open_with(groups, MetaCommand::ReopenSession { expired, node_name: node_name.into() }).await,
         None => open(groups, node_name).await,
     }
 }

@@ -23,19 +23,6 @@ const DELIVERY_ID: u16 = Call::DETOUR_DELIVERY.id();
 /// The sender cannot see the progress of a transfer's second hop, so the whole transfer gets this much more time.
 const TRANSFER_ALLOWANCE: Duration = Duration::from_secs(30);
 
-/// The ways around broken links.
-#[derive(Debug, Clone, Default)]
-pub struct Detours {
-    /// Maps each peer to the node through which it is called.
-    pub via: HashMap<NodeId, NodeId>,
-}
-
-impl Detours {
-    fn find<C: PeerCall>(&self, node: NodeId) -> Option<NodeId> {
-        self.via.get(&node).copied().filter(|_| !C::IS_DIRECT)
-    }
-}
-
 /// Another call, on its way to `to`.
 #[derive(Serialize, Deserialize)]
 struct DetouredCall {
@@ -64,8 +51,8 @@ impl PeerCall for DetouredCall {
 }
 
 impl Peers {
-    /// Replaces the detours.
-    pub fn set_detours(&self, detours: Detours) {
+    /// Replaces the ways around broken links. `detours` maps each peer to the node through which it is called.
+    pub fn set_detours(&self, detours: HashMap<NodeId, NodeId>) {
         *self.0.detours.write() = detours;
     }
 
@@ -77,7 +64,7 @@ impl Peers {
         within: Duration,
         mode: Mode<'_>,
     ) -> Result<C::Answer, PeerError> {
-        let detour = self.0.detours.read().find::<C>(node);
+        let detour = self.0.detours.read().get(&node).copied().filter(|_| !C::IS_DIRECT);
         let Some(via) = detour else {
             let route = self.0.directory.read().route(node)?;
             return self.ask(route, call, within, mode).await;

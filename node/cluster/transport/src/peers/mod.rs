@@ -62,7 +62,6 @@ use self::{
     target::Target,
 };
 pub use self::{
-    detour::Detours,
     foreign::ForeignCaller,
     transfer::{Stage, Transfer},
 };
@@ -195,7 +194,7 @@ struct Inner {
     /// Outbound connections with a former primary token, which close after their last response.
     draining: Mutex<Vec<Arc<Calls>>>,
     directory: RwLock<Directory>,
-    detours: RwLock<Detours>,
+    detours: RwLock<HashMap<NodeId, NodeId>>,
     handlers: RwLock<HashMap<u16, (Lane, Handler)>>,
     /// All open connections, inbound and outbound.
     connections: Mutex<Vec<Arc<Connection>>>,

@@ -648,7 +648,7 @@ async fn a_detour_keeps_the_caller_and_says_whether_the_call_may_have_run() {
     const FAR: NodeId = NodeId(3);
     let (a, b) = pair().await;
     let (far, address) = start("t", introduction("c", FAR)).await;
-    a.set_detours(Detours { via: HashMap::from([(FAR, B)]) });
+    a.set_detours(HashMap::from([(FAR, B)]));
     assert!(matches!(echo(&a, FAR, b"early").await, Err(PeerError::Unreachable(_))));
 
     b.learn(FAR, &address);
