@@ -6,8 +6,10 @@ use std::fmt::Debug;
 
 use libfuzzer_sys::fuzz_target;
 use protocol::{
-    Activation, codec,
-    command::{AcceptedWork, AuthKeyEntry, Command, Reply},
+    Activation,
+    call::ActionCall,
+    codec,
+    command::{AuthKeyEntry, Command, Reply},
     entity::Entity,
     envelope::Envelope,
     identity::{NamespaceLimits, Subject},
@@ -27,15 +29,15 @@ fuzz_target!(|input: &[u8]| {
         1 => there_and_back::<Reply>(bytes),
         2 => there_and_back::<Activation>(bytes),
         3 => there_and_back::<Entity>(bytes),
-        4 => there_and_back::<AcceptedWork>(bytes),
+        4 => same_value::<ActionCall>(bytes),
         5 => there_and_back::<Subject>(bytes),
         6 => there_and_back::<AuthKeyEntry>(bytes),
         7 => there_and_back::<NamespaceLimits>(bytes),
-        8 => there_and_back::<RunHere>(bytes),
+        8 => same_value::<RunHere>(bytes),
         9 => there_and_back::<RanHere>(bytes),
         10 => there_and_back::<ProposeOps>(bytes),
         11 => there_and_back::<Renewed>(bytes),
-        12 => there_and_back::<RunStep>(bytes),
+        12 => same_value::<RunStep>(bytes),
         13 => there_and_back::<FireInput>(bytes),
         _ => stored_work(bytes),
     }
@@ -48,6 +50,13 @@ fn stored_work(bytes: &[u8]) {
     }
     if let Ok(envelope) = Envelope::decode(bytes) {
         assert_eq!(Envelope::decode(&envelope.clone().encode()).ok(), Some(envelope));
+    }
+}
+
+/// A call skips the malformed parts of its lineage, so only its value survives.
+fn same_value<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
+    if let Ok(value) = codec::decode::<T>(bytes) {
+        assert_eq!(codec::decode::<T>(&codec::encode(&value)).ok(), Some(value));
     }
 }
 

@@ -303,7 +303,7 @@ pub const LONGEST_RESULT: usize = MAX_ENTRY - INLINE_LOGS - (64 << 10);
 pub struct Accept {
     /// The session that places the work; the attempt starts at 0.
     pub owner: SessionId,
-    /// What to run: the bytes of an [`AcceptedWork`]. `apply` reads only their [terms](crate::retry::RetryTerms).
+    /// What to run: an encoded [`Envelope`](crate::envelope::Envelope). `apply` reads only their [terms](crate::retry::RetryTerms).
     #[serde(with = "crate::codec::bytes")]
     pub work: Vec<u8>,
     /// The record to store if the node is lost during the run; `apply` fills in the response, `end` and `duration`. Its
@@ -377,31 +377,6 @@ pub enum ShardReply {
     OrderingRefused(Box<crate::ordering::OrderingRefusal>),
     MapRefused(crate::map::MapRefusal),
     Delay(crate::delay::DelayReply),
-}
-
-/// The payload of an accepted activation. It refers to the API key by its uuid, and never contains the secret.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct AcceptedWork {
-    pub activation_id: ActivationId,
-    /// The resolved action, named by the provider's package rather than by a binding.
-    pub action: FullyQualifiedName,
-    /// `namespace/name` of the package binding it was called through.
-    pub binding: Option<FullyQualifiedName>,
-    pub revision: Revision,
-    pub subject: String,
-    /// The caller's namespace.
-    pub namespace: EntityName,
-    pub key_uuid: String,
-    pub transaction_id: String,
-    /// Merged arguments: the JSON text of an object or array, init parameters removed.
-    pub arguments: String,
-    /// Init parameters that the payload overrode, as names and values for the environment of `/init`.
-    pub init_env: Vec<(String, String)>,
-    pub cause: Option<ActivationId>,
-    /// When the request arrived, milliseconds since the epoch; `waitTime` counts from here.
-    pub received_ms: u64,
-    /// Set by `X-OW-EXTRA-LOGGING: on`, which stores the record regardless of the store level.
-    pub extra_logging: bool,
 }
 
 #[cfg(test)]

@@ -154,16 +154,16 @@ fn commands_and_replies_have_their_frozen_bytes() {
     check.value("reply-shard", &Reply::Shard(replies));
     check.value("reply-shard-later", &Reply::Shard(vec![ShardReply::ChecksumBegun, ShardReply::Released]));
 
-    let work = AcceptedWork {
+    let work = crate::call::ActionCall {
         activation_id: id,
         action: fqn(),
         binding: Some(fqn()),
-        revision: Revision(3),
+        version: crate::call::Version::Routed(Revision(3)),
         subject: "s".to_owned(),
         namespace: name("ns"),
-        key_uuid: "u".to_owned(),
-        transaction_id: "t".to_owned(),
-        arguments: "{}".to_owned(),
+        principal: crate::call::Principal::Key("u".to_owned()),
+        lineage: "t".into(),
+        arguments: "{}".into(),
         init_env: vec![("K".to_owned(), "v".to_owned())],
         cause: None,
         received_ms: 7,

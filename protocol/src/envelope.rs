@@ -1,6 +1,6 @@
 //! Accepted work as its shard stores it: one versioned envelope, in which every property has a field.
 //!
-//! Clusters below feature level 3 get the same work in the [older formats](legacy), which stay readable for good:
+//! The [older formats](legacy) of levels 1 and 2 stay readable for good:
 //! a dead letter may be redriven years after it was written. To add a field, add a variant to [`Versioned`].
 
 mod legacy;
@@ -12,22 +12,19 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ActivationId, EntityName, FullyQualifiedName, Revision,
+    ActivationId, FullyQualifiedName,
+    call::{ActionCall, Caller, Version, legacy::StoredLineage},
     codec::{self, DecodeError},
-    command::AcceptedWork,
     flow::Flow,
     map::{ItemTerms, SharedParameters},
     ordering::OrderingTerms,
     retry::RetryTerms,
     task::Task,
-    trace::{self, TraceContext},
+    trace::TraceContext,
 };
 
 /// The first byte of an encoded envelope. No older format begins with it.
 const TAG: u8 = 0x82;
-
-/// The revision of an [`AcceptedWork`] whose version is [`Version::Unresolved`]. No write has this log index.
-pub const UNRESOLVED: Revision = Revision(0);
 
 #[derive(Serialize, Deserialize)]
 enum Versioned<T> {
@@ -68,7 +65,7 @@ pub struct Work {
     pub binding: Option<FullyQualifiedName>,
     pub version: Version,
     pub caller: Caller,
-    pub transaction_id: String,
+    pub lineage: StoredLineage,
     pub trace: Option<TraceContext>,
     pub cause: Option<ActivationId>,
     pub received_ms: u64,
@@ -78,28 +75,9 @@ pub struct Work {
     pub flow: Option<Arc<Flow>>,
 }
 
-/// Which version of the action was chosen at acceptance, and by whom.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Version {
-    /// The node chose the current version, or a side of a canary.
-    Routed(Revision),
-    /// The caller chose it.
-    Pinned(Revision),
-    /// A retryable flow could not resolve its next action. Each attempt of this step tries again.
-    Unresolved,
-}
-
-/// Who invoked the work. The key itself is never stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Caller {
-    pub subject: String,
-    pub namespace: EntityName,
-    pub key_uuid: String,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input {
-    /// As in [`AcceptedWork`]. A sealed `init_env` is the JSON array of its pairs.
+    /// As in [`ActionCall`]. A sealed `init_env` is the JSON array of its pairs.
     Own { arguments: Guarded<String>, init_env: Guarded<Vec<(String, String)>> },
     /// The [input](crate::work::FireInput) that all activations of this fire share.
     Fire(ActivationId),
@@ -166,19 +144,15 @@ pub fn ordering(bytes: &[u8]) -> Option<OrderingTerms> {
 
 impl Work {
     /// `call` with `input` in place of its own.
-    pub fn new(call: &AcceptedWork, input: Input, flow: Option<Arc<Flow>>) -> Self {
+    pub fn new(call: &ActionCall, input: Input, flow: Option<Arc<Flow>>) -> Self {
         Self {
             id: call.activation_id,
             action: call.action.clone(),
             binding: call.binding.clone(),
-            version: call.revision.into(),
-            caller: Caller {
-                subject: call.subject.clone(),
-                namespace: call.namespace.clone(),
-                key_uuid: call.key_uuid.clone(),
-            },
-            transaction_id: trace::transaction_id(&call.transaction_id).to_owned(),
-            trace: TraceContext::carried_by(&call.transaction_id),
+            version: call.version,
+            caller: call.caller(),
+            lineage: StoredLineage::new(&call.lineage),
+            trace: call.lineage.trace,
             cause: call.cause,
             received_ms: call.received_ms,
             extra_logging: call.extra_logging,
@@ -188,36 +162,14 @@ impl Work {
     }
 
     /// The invocation without its input.
-    pub fn call(&self) -> AcceptedWork {
-        let id = &self.transaction_id;
-        AcceptedWork {
-            activation_id: self.id,
-            action: self.action.clone(),
+    pub fn call(&self) -> ActionCall {
+        let lineage = self.lineage.with_trace(self.trace);
+        ActionCall {
             binding: self.binding.clone(),
-            revision: match self.version {
-                Version::Routed(revision) => revision,
-                Version::Pinned(revision) => revision.pinned(),
-                Version::Unresolved => UNRESOLVED,
-            },
-            subject: self.caller.subject.clone(),
-            namespace: self.caller.namespace.clone(),
-            key_uuid: self.caller.key_uuid.clone(),
-            transaction_id: self.trace.map_or_else(|| id.clone(), |trace| trace.appended_to(id)),
-            arguments: String::new(),
-            init_env: Vec::new(),
             cause: self.cause,
             received_ms: self.received_ms,
             extra_logging: self.extra_logging,
-        }
-    }
-}
-
-impl From<Revision> for Version {
-    fn from(revision: Revision) -> Self {
-        match revision {
-            UNRESOLVED => Self::Unresolved,
-            _ if revision.is_pinned() => Self::Pinned(revision.unpinned()),
-            _ => Self::Routed(revision),
+            ..ActionCall::new(self.id, self.action.clone(), self.version, self.caller.clone(), lineage)
         }
     }
 }

@@ -53,25 +53,6 @@ impl fmt::Display for ShardId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
 pub struct Revision(pub u64);
 
-impl Revision {
-    /// No log index reaches this bit. It is a flag because `AcceptedWork` cannot gain a field.
-    const PINNED: u64 = 1 << 63;
-
-    /// Marks the revision of work that must run exactly this version of its action, even after an update.
-    pub const fn pinned(self) -> Self {
-        Self(self.0 | Self::PINNED)
-    }
-
-    pub const fn is_pinned(self) -> bool {
-        self.0 & Self::PINNED != 0
-    }
-
-    /// The plain log index.
-    pub const fn unpinned(self) -> Self {
-        Self(self.0 & !Self::PINNED)
-    }
-}
-
 /// A UUIDv7, shown as 32 lowercase hexadecimal digits without dashes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ActivationId([u8; 16]);

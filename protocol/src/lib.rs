@@ -4,7 +4,7 @@
 //! - Values: [`names`], [`ids`], [`size`], [`json`] and [`limits`].
 //! - Documents: [`entity`], [`identity`] and [`activation`].
 //! - Messages: [`action_proxy`] for containers, and [`messages`] and [`error`] for callers.
-//! - Replicated state: [`command`], [`work`] and [`flow`]. [`level`] says from which release each part exists.
+//! - Replicated state: [`command`], [`call`], [`work`] and [`flow`]. [`level`] says from which release each part exists.
 //! - [`codec`] turns all of it into versioned bytes, and [`backup`] frames them for a backup file.
 
 pub mod action_proxy;
@@ -14,6 +14,7 @@ pub mod api_usage;
 pub mod app;
 pub mod backup;
 pub mod built;
+pub mod call;
 pub mod call_stats;
 pub mod cancel;
 pub mod cluster;

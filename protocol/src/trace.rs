@@ -1,9 +1,4 @@
-//! W3C trace context, and how it travels with work.
-//!
-//! An [envelope](crate::envelope) has a field for it. `AcceptedWork`, which peer calls and older stored work consist of,
-//! has none and is frozen. There it follows the transaction ID after a line feed, which no ID contains, and
-//! [`transaction_id`] removes it wherever an ID is shown. Nodes of feature level 1 do not, so nothing is appended below
-//! level 2.
+//! W3C trace context. Work carries it in its [lineage](crate::call::Lineage).
 
 use std::fmt;
 
@@ -11,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::ActivationId;
 
-const SEPARATOR: char = '\n';
 /// The length of a `traceparent` of version 0.
 const LENGTH: usize = 55;
 
@@ -30,16 +24,6 @@ impl TraceContext {
         Self::parse(value.trim()).filter(|context| context.span != 0)
     }
 
-    /// The context that [`Self::appended_to`] put into `carrier`.
-    pub fn carried_by(carrier: &str) -> Option<Self> {
-        Self::parse(carrier.split_once(SEPARATOR)?.1)
-    }
-
-    /// The transaction ID in `carrier`, with this context in place of any other.
-    pub fn appended_to(self, carrier: &str) -> String {
-        format!("{}{SEPARATOR}{self}", transaction_id(carrier))
-    }
-
     /// The context inside the span of `activation`. Deriving the span's ID from the activation's lets any node name
     /// it, even while the activation runs elsewhere.
     pub fn inside(self, activation: ActivationId) -> Self {
@@ -47,7 +31,7 @@ impl TraceContext {
         Self { span: u128::from_be_bytes(*activation.as_bytes()) as u64, ..self }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (known, extension) = text.split_at_checked(LENGTH)?;
         let mut fields = known.split('-');
         let mut next = |digits: usize| {
@@ -69,11 +53,6 @@ impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.span, u8::from(self.sampled))
     }
-}
-
-/// The transaction ID in `carrier`, without a trace context.
-pub fn transaction_id(carrier: &str) -> &str {
-    carrier.split_once(SEPARATOR).map_or(carrier, |(id, _)| id)
 }
 
 #[cfg(test)]
@@ -109,14 +88,8 @@ mod tests {
     }
 
     #[test]
-    fn the_carried_form_is_frozen_and_leaves_the_id_intact() {
+    fn the_span_of_an_activation_has_the_low_half_of_its_id() {
         let context = TraceContext::from_header(HEADER).unwrap();
-        let carrier = context.appended_to("id");
-        assert_eq!(carrier, format!("id\n{HEADER}"));
-        assert_eq!((transaction_id(&carrier), TraceContext::carried_by(&carrier)), ("id", Some(context)));
-        assert_eq!((transaction_id(HEADER), TraceContext::carried_by(HEADER)), (HEADER, None));
-        let root = TraceContext { span: 0, ..context };
-        assert_eq!(TraceContext::carried_by(&root.appended_to(&carrier)), Some(root));
         let activation = "0123456789abcdef8899aabbccddeeff".parse().unwrap();
         assert_eq!(context.inside(activation).span, 0x8899_aabb_ccdd_eeff);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ActivationId, EntityName, level::FeatureLevel};
+use crate::{ActivationId, EntityName, call::Principal, level::FeatureLevel};
 
 pub const LEVEL: FeatureLevel = FeatureLevel::V8;
 
@@ -41,7 +41,7 @@ pub enum WorkGroup {
     Named(Arc<str>),
     Accepted {
         subject: String,
-        key_uuid: String,
+        principal: Principal,
         /// The full name of the action and the revision that the caller chose, if the work needs it from the history.
         pinned: Option<(String, u64)>,
     },

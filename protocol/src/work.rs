@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Activation, ActivationId, RawJson, SessionId,
+    call::ActionCall,
     codec::{self, DecodeError},
-    command::{AcceptedWork, Finish},
+    command::Finish,
     flow::Flow,
     retry::RetryTerms,
 };
@@ -16,24 +17,24 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum StoredWork {
     /// A direct invocation.
-    Action(AcceptedWork),
+    Action(ActionCall),
     /// The action of a rule. `work` has no arguments: they come from the [`FireInput`] of `fire`.
-    Rule { work: AcceptedWork, fire: ActivationId },
+    Rule { work: ActionCall, fire: ActivationId },
     /// A step of a flow. `work` has no arguments: they are encrypted with the data key, because they may contain the
     /// caller's `authorization` header.
     Step {
-        work: AcceptedWork,
+        work: ActionCall,
         #[serde(with = "codec::bytes")]
         sealed_arguments: Vec<u8>,
         flow: Arc<Flow>,
     },
 }
 
-/// The first byte of an encoded [`StoredWork`]. A bare [`AcceptedWork`] begins with [`codec::VERSION`] instead.
+/// The first byte of an encoded [`StoredWork`]. A bare [`ActionCall`] begins with [`codec::VERSION`] instead.
 const TAGGED: u8 = 0x80;
 
 impl StoredWork {
-    /// Encodes a direct invocation as a bare [`AcceptedWork`], which is all that feature level 1 can read.
+    /// Encodes a direct invocation as a bare [`ActionCall`], which is all that feature level 1 can read.
     pub fn encode(&self) -> Vec<u8> {
         if let Self::Action(work) = self {
             return codec::encode(work);
@@ -57,7 +58,7 @@ impl StoredWork {
 /// An activation that an op accepts on behalf of the op's session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewWork {
-    /// An encoded [`StoredWork`]. `apply` reads only its [`RetryTerms`].
+    /// An encoded [`Envelope`](crate::envelope::Envelope). `apply` reads only its [`RetryTerms`].
     #[serde(with = "codec::bytes")]
     pub work: Vec<u8>,
     /// As [`Accept::if_lost`](crate::command::Accept::if_lost).

@@ -96,11 +96,9 @@ async fn answer(
     let span = counting.invoker.tracer().and_then(|tracer| traces::begin(tracer, &request, &transaction));
     let visit = request_log::Visit::of(&request, &state);
     let answered = answer_as(transaction.clone(), request, &mut request_body, state, bodies);
-    let id = match &span {
-        Some(span) => span.transaction(&transaction),
-        None => transaction,
-    };
-    let mut response = in_transaction(Transaction { id, extra_logging }, answered).await;
+    let (trace, origin) = span.as_ref().map(|span| span.context()).unzip();
+    let transaction = Transaction { id: transaction, trace, origin: origin.unwrap_or_default(), extra_logging };
+    let mut response = in_transaction(transaction, answered).await;
     if let Some(mut span) = span {
         span.set_status(response.status().as_u16());
     }

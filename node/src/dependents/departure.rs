@@ -2,13 +2,14 @@
 
 use protocol::{
     EntityName, FullyQualifiedName,
+    call::Principal,
     waiting::{WaitingSelection, WorkGroup},
 };
 use whisp_base::task::{self, boxed};
 use whisp_cluster::raft::Groups;
 use whisp_entities::{
     EntityError,
-    auth::{Principal, UserError, Users},
+    auth::{UserError, Users},
 };
 use whisp_feeds::{Departure, Feeds, StoppedFeeds};
 use whisp_invoke::Invoker;
@@ -61,8 +62,8 @@ impl DepartureCheck<'_> {
         // The work of feeds and web actions belongs to the namespace.
         let is_dropped = |group: &WorkGroup| {
             is_last
-                || matches!(group, WorkGroup::Accepted { subject, key_uuid, .. }
-                    if subject == self.subject && Principal::of(key_uuid) == Principal::Key)
+                || matches!(group, WorkGroup::Accepted { subject, principal: Principal::Key(_), .. }
+                    if subject == self.subject)
         };
         let mut found = Vec::new();
         for (selection, reason, noun, list) in [

@@ -3,8 +3,7 @@
 //! | Property | Stored as |
 //! | --- | --- |
 //! | Retry terms | A header before the [`StoredWork`] |
-//! | Trace context | A suffix of the transaction ID |
-//! | Pinned version | A bit of the revision |
+//! | Trace context, pinned version | As in a [call](crate::call::legacy) |
 //! | Sealed arguments of a direct call | A JSON string in base64, where plain ones are an object or array |
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -27,7 +26,7 @@ fn from_stored(stored: StoredWork) -> Work {
             let arguments = match text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
                 // Invalid base64 fails when it is decrypted, like any other damage.
                 Some(base64) => Guarded::Sealed(STANDARD.decode(base64).unwrap_or_default()),
-                None => Guarded::Plain(text),
+                None => Guarded::Plain((*text).to_owned()),
             };
             (work, arguments, None)
         }

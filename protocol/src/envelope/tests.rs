@@ -1,5 +1,7 @@
 use super::*;
 use crate::{
+    EntityName, Revision,
+    call::{Lineage, Principal},
     ordering::OrderingKeys,
     retry::{DeadLetterSize, RetryPolicy, WhenFull},
     work::{StoredWork, tests::flow},
@@ -13,16 +15,18 @@ const TERMS: RetryTerms = RetryTerms {
     when_full: WhenFull::Refuse,
 };
 
-fn call(arguments: &str) -> AcceptedWork {
-    AcceptedWork {
+fn call(arguments: &str) -> ActionCall {
+    let mut lineage = Lineage::from("t");
+    lineage.trace = TraceContext::from_header(TRACE);
+    ActionCall {
         activation_id: ID,
         action: FullyQualifiedName::parse("n/a").unwrap(),
         binding: None,
-        revision: Revision(4).pinned(),
+        version: Version::Pinned(Revision(4)),
         subject: "s".into(),
         namespace: EntityName::new("n").unwrap(),
-        key_uuid: "u".into(),
-        transaction_id: format!("t\n{TRACE}"),
+        principal: Principal::Key("u".into()),
+        lineage,
         arguments: arguments.into(),
         init_env: vec![],
         cause: None,
@@ -46,7 +50,7 @@ fn level_2_gets_its_released_bytes_and_every_level_reads_back_the_same() {
         (sealed(), Some(flow), step),
     ] {
         let work = Work::new(&call(""), input, flow);
-        assert_eq!((&*work.transaction_id, work.version), ("t", Version::Pinned(Revision(4))));
+        assert_eq!(work.call(), call(""));
         for (envelope, released) in [
             (Envelope { ordering: None, terms: None, work: Some(work.clone()) }, released.encode()),
             (Envelope { ordering: None, terms: Some(TERMS), work: Some(work) }, TERMS.attach(&released.encode())),

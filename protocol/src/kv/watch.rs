@@ -11,10 +11,6 @@ pub const MAX_LOG_BYTES: u64 = 4 << 20;
 /// A longer value is left out of its event.
 pub const MAX_EVENT_VALUE: usize = 16 << 10;
 
-/// Begins the transaction ID of work that a change fired, followed by the change's depth. Sequences, retries and
-/// OpenWhisk's clients pass that ID on, so the depth reaches whatever writes next.
-const TRANSACTION_PREFIX: &str = "state_depth_";
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watch {
     pub prefix: String,
@@ -54,28 +50,5 @@ impl Event {
     pub fn bytes(&self) -> u64 {
         let value = if let Operation::Put { value: Some(value), .. } = &self.operation { value.len() } else { 0 };
         (self.key.len() + value) as u64
-    }
-}
-
-/// The transaction ID for the fire of a change.
-pub fn transaction_id(depth: u8, random: u128) -> String {
-    format!("{TRANSACTION_PREFIX}{depth}_{random:032x}")
-}
-
-/// The depth of the change that led to a transaction, or 0.
-pub fn depth_of(transaction_id: &str) -> u8 {
-    let depth = transaction_id.strip_prefix(TRANSACTION_PREFIX).and_then(|rest| rest.split_once('_')?.0.parse().ok());
-    depth.unwrap_or(0).min(MAX_DEPTH)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_transaction_id_carries_a_bounded_depth() {
-        assert_eq!(transaction_id(3, 10), "state_depth_3_0000000000000000000000000000000a");
-        let ids = ["state_depth_3_a\ntrace", "state_depth_200_a", "state_depth_x_a", "state_depth_3", "3_a"];
-        assert_eq!(ids.map(depth_of), [3, MAX_DEPTH, 0, 0, 0]);
     }
 }

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{Map, MapUsage, SharedParameters, outcome::InputOutcome, run::RunState};
-use crate::{ActivationId, RawJson};
+use crate::{ActivationId, RawJson, call::Principal};
 
 /// Each is answered with the [`MapAnswer`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +18,6 @@ pub enum MapQuery {
     },
     Results(ResultQuery),
     Usage,
-    /// This and the following need feature level 6.
     Report(ActivationId),
     /// Like [`Self::List`].
     Reports {
@@ -32,7 +31,7 @@ pub enum MapQuery {
         run: u32,
     },
     Running,
-    /// The uuid of the key that the current run belongs to. It needs feature level 7.
+    /// The uuid of the key that the current run belongs to.
     Caller(ActivationId),
 }
 
@@ -56,7 +55,7 @@ pub enum MapAnswer {
     Page(Option<Box<OutcomePage>>),
     Parameters(Option<SharedParameters>),
     Running(Vec<ActivationId>),
-    Caller(Option<String>),
+    Caller(Option<Principal>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

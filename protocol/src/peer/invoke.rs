@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Call, PeerCall, gossip::NodeLoad};
 use crate::{
     activation::Activation,
-    command::AcceptedWork,
+    call::ActionCall,
     flow::Flow,
     ids::{ActivationId, ShardId},
     task::Task,
@@ -14,7 +14,7 @@ use crate::{
 /// Runs an activation on the receiver, with exactly the revision that `work` names.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunHere {
-    pub work: AcceptedWork,
+    pub work: ActionCall,
     /// The index of `meta` that the sender has applied, so that the receiver's view of the action is as recent.
     pub applied: u64,
     /// How much longer the caller, or the owner of accepted work, will wait, in milliseconds.

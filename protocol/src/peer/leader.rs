@@ -108,31 +108,30 @@ pub enum Query {
     Outcome { namespace: EntityName, id: ActivationId },
     /// Answered with [`Found::Active`].
     Active(ActiveQuery),
-    /// Answered with [`Found::Remainder`]. From feature level 3.
+    /// Answered with [`Found::Remainder`].
     Remainder { namespace: EntityName },
-    /// Answered with [`Found::Kv`]. From feature level 3.
+    /// Answered with [`Found::Kv`].
     Kv { namespace: EntityName, read: kv::Read },
-    /// Selects unfinished tasks. Answered with [`Found::Tasks`]. From feature level 4.
+    /// Selects unfinished tasks. Answered with [`Found::Tasks`].
     Tasks(ActiveQuery),
-    /// Answered with [`Found::OrderingKeys`]. From feature level 4.
+    /// Answered with [`Found::OrderingKeys`].
     OrderingKeys(KeyQuery),
-    /// Answered with [`Found::Predecessors`]. From feature level 4.
+    /// Answered with [`Found::Predecessors`].
     Predecessors { namespace: EntityName, ids: Vec<ActivationId> },
     /// Whether the ordering keys have room for consecutive fires with these terms. Answered with
-    /// [`Found::OrderingAdmission`]. From feature level 4.
+    /// [`Found::OrderingAdmission`].
     OrderingAdmission { namespace: EntityName, fires: Vec<Vec<OrderingTerms>> },
-    /// Answered with [`Found::Incidents`]. From feature level 5.
+    /// Answered with [`Found::Incidents`].
     Incidents { namespace: EntityName },
-    /// The notices that follow the number `after`. Answered with [`Found::Notices`]. From feature level 5.
+    /// The notices that follow the number `after`. Answered with [`Found::Notices`].
     Notices { namespace: EntityName, after: u64 },
-    /// Answered with [`Found::Maps`]. From feature level 5.
+    /// Answered with [`Found::Maps`].
     Maps { namespace: EntityName, query: MapQuery },
-    /// Answered with [`Found::Calls`]. From feature level 6.
+    /// Answered with [`Found::Calls`].
     Calls { namespace: EntityName, query: CallQuery },
-    /// Answered with [`Found::Delayed`]. From feature level 7.
+    /// Answered with [`Found::Delayed`].
     Delayed(crate::delay::DelayedQuery),
     /// The number of the unfinished attempt `id`. Answered with [`Found::Count`], which is 0 for work without retries.
-    /// From feature level 7.
     Attempt { id: ActivationId },
     /// Answered with [`Found::Waiting`]. From feature level 8.
     Waiting(WaitingQuery),
@@ -151,7 +150,7 @@ pub enum Found {
     Record(Option<Box<Activation>>),
     Summaries(Vec<Activation>),
     Count(u64),
-    /// The bytes of an [`crate::command::AcceptedWork`]; `None` if the work has ended.
+    /// An encoded [`Envelope`](crate::envelope::Envelope); `None` if the work has ended.
     Work(Option<Vec<u8>>),
     Usage(Vec<(UsageKey, Totals)>),
     /// `None`: the query reads or returns too much.

@@ -8,6 +8,7 @@ use super::*;
 use crate::{
     ActivationStatus, EntityName, FullyQualifiedName, NodeId, Revision,
     activation::Response,
+    call::{Principal, Version},
     command::{MetaKey, ShardOp, ShardReply},
     entity::{ActionLimits, Entity, Parameter, Parameters, Rule, RuleLink, RuleStatus, SemVer, Trigger},
     flow::{Awaiting, Frame, Progress},
@@ -48,17 +49,17 @@ fn record() -> Activation {
     }
 }
 
-fn work() -> AcceptedWork {
-    AcceptedWork {
+fn work() -> ActionCall {
+    ActionCall {
         activation_id: ID,
         action: fqn("n/a"),
         binding: None,
-        revision: Revision(4),
+        version: Version::Routed(Revision(4)),
         subject: "s".into(),
         namespace: name("n"),
-        key_uuid: "u".into(),
-        transaction_id: "t".into(),
-        arguments: String::new(),
+        principal: Principal::Key("u".into()),
+        lineage: "t".into(),
+        arguments: "".into(),
         init_env: vec![],
         cause: Some(ID),
         received_ms: 5,

@@ -61,7 +61,7 @@ pub(crate) fn read(state: &impl ReadState, namespace: &EntityName, query: MapQue
         }
         MapQuery::Caller(id) => {
             let template = find(id)?.map(|_| apply::get::<MapTemplates>(state, &id)).transpose()?.flatten();
-            MapAnswer::Caller(template.map(|template| template.item.work.caller.key_uuid))
+            MapAnswer::Caller(template.map(|template| template.item.work.caller.principal))
         }
     })
 }

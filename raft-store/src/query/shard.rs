@@ -74,7 +74,7 @@ pub struct Unfinished {
     pub attempt: u32,
     /// The session that runs it.
     pub started: Option<SessionId>,
-    /// The bytes of [`protocol::command::AcceptedWork`].
+    /// An encoded [`protocol::envelope::Envelope`].
     pub work: Vec<u8>,
 }
 

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 
 use protocol::{
     ActivationId,
-    envelope::{Envelope, Input, Version},
+    call::Version,
+    envelope::{Envelope, Input},
     waiting::{WaitingPage, WaitingQuery, WaitingSelection, WorkGroup},
 };
 
@@ -93,7 +94,7 @@ impl Tally {
             Version::Pinned(revision) if !is_started && !is_item => Some((work.action.to_string(), revision.0)),
             _ => None,
         };
-        self.add(WorkGroup::Accepted { subject: work.caller.subject, key_uuid: work.caller.key_uuid, pinned });
+        self.add(WorkGroup::Accepted { subject: work.caller.subject, principal: work.caller.principal, pinned });
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 
 use protocol::{
     FullyQualifiedName, Revision,
+    call::Version,
     command::{MetaKey, MetaOp},
     document::{Document, Table},
     entity::Action,
@@ -55,8 +56,13 @@ impl Incarnation {
         match self {
             Self::Deleted => false,
             Self::Unrecorded => true,
-            Self::CreatedAt(created) => created <= revision.unpinned() || mistakes::makes(Mistake::IgnoresIncarnations),
+            Self::CreatedAt(created) => created <= revision || mistakes::makes(Mistake::IgnoresIncarnations),
         }
+    }
+
+    /// Whether a call that was sent to `version` is one of this app.
+    pub fn has(self, version: Version) -> bool {
+        self.includes(version.revision().unwrap_or_default())
     }
 }
 

@@ -1,57 +1,18 @@
 //! Recovers the caller's own arguments from merged ones, for work that is stored without its action's parameters.
 //!
-//! The node that stores a forwarded call has only the merged text, and released messages cannot gain a field. The text
-//! itself therefore says who has set each member, by the white space before its value. That [`Setter`] stays known after
-//! the parameters have changed.
+//! The node that stores a forwarded call has only its merged [`Arguments`], which know the [`Setter`] of each member.
 
-use protocol::json::{Members, ObjectWriter, compact};
+use protocol::{
+    call::{Arguments, Setter},
+    json::{Members, ObjectWriter, compact},
+};
 use raft_store::mistakes::{self, Mistake};
 
 use crate::resolved::ResolvedAction;
 
-/// Who has set a member of merged arguments. It tells nothing about a name that was no parameter at the merge, until
-/// [`ResolvedAction::with_all_marks`] has marked that too.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Setter {
-    /// `"key":value`
-    Parameter,
-    /// Another namespace's binding, in place of the provider's value.
-    ForeignBinding,
-    /// The caller, with the value that the merge would have written anyway.
-    RepeatingCaller,
-    Caller,
-}
-
-impl Setter {
-    /// `value` is a slice of `merged`.
-    pub fn of(merged: &str, value: &str) -> Self {
-        match merged.as_bytes()[..value.as_ptr().addr() - merged.as_ptr().addr()] {
-            [.., b':'] => Self::Parameter,
-            [.., b':', b'\r'] => Self::ForeignBinding,
-            [.., b':', b'\t'] => Self::RepeatingCaller,
-            _ => Self::Caller,
-        }
-    }
-
-    pub fn is_caller(self) -> bool {
-        matches!(self, Self::RepeatingCaller | Self::Caller)
-    }
-
-    fn write(self, merged: &mut ObjectWriter, key: &str, value: &str) {
-        let text = merged.value(key);
-        text.push_str(match self {
-            Self::Parameter => "",
-            Self::ForeignBinding => "\r",
-            Self::RepeatingCaller => "\t",
-            Self::Caller => " ",
-        });
-        text.push_str(value);
-    }
-}
-
 impl ResolvedAction {
     /// `merged` without the parameters that this action added to it. `None` if it can hold none.
-    pub fn own_arguments(&self, merged: &str) -> Option<String> {
+    pub fn own_arguments(&self, merged: &Arguments) -> Option<String> {
         if self.takes_payload_as_is() {
             return None;
         }
@@ -59,28 +20,28 @@ impl ResolvedAction {
         let members = Members::parse(merged).ok()?;
         let mut own = ObjectWriter::new(String::with_capacity(merged.len()));
         for (key, value) in members.iter() {
-            if !self.is_default(key, value.get()) || Setter::of(merged, value.get()).is_caller() {
+            if !self.is_default(key, value.get()) || merged.setter_of(value.get()).is_caller() {
                 own.raw(key, value.get());
             }
         }
         Some(own.finish())
     }
 
-    /// `merged` with the caller's mark on each member that names no parameter, because an update may add such a parameter.
+    /// `merged` with the caller as the setter of each member that names no parameter, because an update may add such a parameter.
     /// A merge copies these members as they were sent. `None` if nothing would change.
-    pub fn with_all_marks(&self, merged: &str) -> Option<String> {
+    pub fn with_all_setters(&self, merged: &Arguments) -> Option<Arguments> {
         let members = Members::parse(merged).ok()?;
         let setter = |key: &str, value: &str| {
-            if self.places.contains_key(key) { Setter::of(merged, value) } else { Setter::Caller }
+            if self.places.contains_key(key) { merged.setter_of(value) } else { Setter::Caller }
         };
-        if members.iter().all(|(key, value)| setter(key, value.get()) == Setter::of(merged, value.get())) {
+        if members.iter().all(|(key, value)| setter(key, value.get()) == merged.setter_of(value.get())) {
             return None;
         }
         let mut marked = ObjectWriter::new(String::with_capacity(merged.len() + 256));
         for (key, value) in members.iter() {
             setter(key, value.get()).write(&mut marked, key, value.get());
         }
-        Some(marked.finish())
+        Some(marked.finish().into())
     }
 
     /// Adds a caller's argument to `merged` so that [`Self::own_arguments`] keeps it.

@@ -11,9 +11,10 @@ use std::{
 
 use bytes::Bytes;
 use protocol::{
-    EntityName, FullyQualifiedName, RawJson, Revision, annotations,
+    ActivationId, EntityName, FullyQualifiedName, RawJson, Revision, annotations,
     app::{App, ingress::Ingress, processes::AppProcesses},
     built::BuildRecord,
+    call::{ActionCall, Caller, Lineage, Version},
     entity::{Action, ActionLimits, Exec, Parameters},
     task::Task,
 };
@@ -36,9 +37,10 @@ use super::{
 pub struct ResolvedAction {
     /// The action as stored, with the provider's path.
     pub action: Action,
-    /// Log index of the write that made it: its content identity. It is [pinned](Revision::pinned) if the caller chose
-    /// this version.
+    /// Log index of the write that made it: its content identity.
     pub revision: Revision,
+    /// Whether the caller chose this version.
+    pub is_pinned: bool,
     /// This revision's code, if stored inline.
     pub inline_code: Option<Bytes>,
     /// `namespace/bindingName`, if it was called through a package binding.
@@ -197,6 +199,7 @@ impl ResolvedAction {
             sharing: Sharing::default(),
             guard: CredentialGuard::default(),
             revision,
+            is_pinned: false,
             inline_code,
             binding,
             places: parameters.0.iter().enumerate().map(|(place, entry)| (entry.key.to_string(), place)).collect(),
@@ -208,6 +211,17 @@ impl ResolvedAction {
             protects_parameters: PROTECT_PARAMETERS.is_on(&action.annotations),
             action,
         }
+    }
+
+    /// The version of the calls that run this.
+    pub fn call_version(&self) -> Version {
+        if self.is_pinned { Version::Pinned(self.revision) } else { Version::Routed(self.revision) }
+    }
+
+    /// A call of this version by `caller`, without input.
+    pub fn call(&self, id: ActivationId, caller: Caller, lineage: Lineage) -> ActionCall {
+        let call = ActionCall::new(id, self.action.fqn(), self.call_version(), caller, lineage);
+        ActionCall { binding: self.binding.clone(), ..call }
     }
 
     /// This version of an app as `task` runs it. The records show the task's time limit, and count for no canary.

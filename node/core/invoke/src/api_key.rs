@@ -3,7 +3,7 @@
 //! An app's server reads it only at its start, so the key selects the pool, as a secret does: after a
 //! rotation, a user's departure or the first key with a lower role, requests go to new containers.
 
-use protocol::{command::AcceptedWork, identity::Identity};
+use protocol::{call::ActionCall, identity::Identity};
 use whisp_base::{clock, stable_hash::StableHasher};
 use whisp_entities::{
     auth::{Authenticator, passed_keys},
@@ -20,7 +20,7 @@ const NO_CONSENT: &str = "The action belongs to another namespace, and asks for 
 /// The sentence for the activation's record, if another namespace's action asks for the key without consent.
 pub(crate) fn of_call(
     keys: &Authenticator,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
 ) -> Result<Option<String>, &'static str> {
     if !action.provides_api_key {
@@ -35,7 +35,7 @@ pub(crate) fn of_call(
 }
 
 /// A key of the caller's namespace in the argument `authKey`, which a feed action has anyway.
-fn passed_key(keys: &Authenticator, work: &AcceptedWork) -> Option<String> {
+fn passed_key(keys: &Authenticator, work: &ActionCall) -> Option<String> {
     let is_callers = |key: &&str| {
         keys.holder_of(key, clock::unix_ms()).is_some_and(|holder| holder.identity.namespace == work.namespace)
     };

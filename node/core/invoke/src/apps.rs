@@ -34,7 +34,11 @@ use std::{sync::Arc, time::Duration};
 
 use prometheus_client::registry::Registry;
 use protocol::{
-    ActivationId, ErrorCode, FullyQualifiedName, app::App, command::AcceptedWork, identity::Identity, messages,
+    ActivationId, ErrorCode, FullyQualifiedName,
+    app::App,
+    call::{ActionCall, Caller},
+    identity::Identity,
+    messages,
 };
 use tokio::sync::Semaphore;
 use whisp_base::fair_permits::SharedBudget;
@@ -129,23 +133,9 @@ impl Target {
     }
 
     /// Stands for one request where an activation is expected.
-    fn work(&self) -> AcceptedWork {
-        let now_ms = clock::unix_ms();
-        AcceptedWork {
-            activation_id: ActivationId::new(now_ms),
-            action: self.action.action.fqn(),
-            binding: None,
-            revision: self.action.revision,
-            subject: self.owner.subject.clone(),
-            namespace: self.owner.namespace.clone(),
-            key_uuid: self.owner.uuid.clone(),
-            transaction_id: String::new(),
-            arguments: String::new(),
-            init_env: self.init_env.clone(),
-            cause: None,
-            received_ms: now_ms,
-            extra_logging: false,
-        }
+    fn work(&self) -> ActionCall {
+        let call = self.action.call(ActivationId::new(clock::unix_ms()), Caller::from(&*self.owner), "".into());
+        ActionCall { init_env: self.init_env.clone(), ..call }
     }
 }
 

@@ -48,7 +48,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use protocol::{SessionId, ShardId, command::AcceptedWork};
+use protocol::{SessionId, ShardId, call::ActionCall};
 use tokio_util::sync::CancellationToken;
 use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 use whisp_containers::queue::Lane;
@@ -146,7 +146,7 @@ impl Backlog {
     }
 
     /// Claims new `work` before it is proposed, so that its shard cannot deliver it here a second time.
-    pub fn claim(&self, work: &AcceptedWork) -> OwnedActivation {
+    pub fn claim(&self, work: &ActionCall) -> OwnedActivation {
         let waiting =
             Waiting { id: work.activation_id, shard: self.context.groups.shard_of(&work.namespace), attempt: 0 };
         OwnedActivation::new(waiting, self.in_flight.take_new(waiting))

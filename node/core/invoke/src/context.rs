@@ -2,6 +2,7 @@
 
 mod active;
 mod affected;
+mod chains;
 mod detach;
 mod hosts;
 mod loans;
@@ -18,8 +19,8 @@ use protocol::EntityName;
 use protocol::{
     Activation, ActivationStatus, NodeId, RawJson,
     activation::Response,
+    call::ActionCall,
     call_stats::{CallVerdict, is_error},
-    command::AcceptedWork,
     task::Task,
 };
 use raft_store::Space;
@@ -47,6 +48,7 @@ pub use self::members::MemberAnswer;
 pub(crate) use self::{
     active::{ActiveGuard, ActiveTable},
     affected::AffectedPools,
+    chains::ContainerChains,
     detach::DetachOnDrop,
     hosts::managed_kind,
     loans::{Caps, Loan, LoanLedger, LoanList},
@@ -54,12 +56,10 @@ pub(crate) use self::{
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
     activations::{metrics::ActivationMetrics, store::Records},
-    call_chain::ContainerChains,
     config::{InvokeConfig, StoreLevel},
     grants::Grants,
     job::{entry_of, failure},
     large_payloads::is_large,
-    lineage::Lineage,
     logs::AppLogs,
     telemetry::{in_this_transaction, tracer::Tracer},
     usage::{CalledAction, EndedCall, Meter},
@@ -169,7 +169,7 @@ impl Context {
     }
 
     /// Reserves memory for the arguments of `work`.
-    pub fn reserve_arguments(&self, work: &AcceptedWork) -> Result<Option<BudgetPermit>, InvocationError> {
+    pub fn reserve_arguments(&self, work: &ActionCall) -> Result<Option<BudgetPermit>, InvocationError> {
         let environment: usize = work.init_env.iter().map(|(name, text)| name.len() + text.len()).sum();
         self.reserve_bytes(&work.namespace, work.arguments.len() + environment)
     }
@@ -189,7 +189,7 @@ impl Context {
     /// continues during shutdown and on low disk space. Cancel safe.
     pub async fn container_for_started(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &ResolvedAction,
     ) -> Result<Lease, AcquireError> {
         let entry = entry_of(work, Lane::Recovered, Origin::Local);
@@ -204,9 +204,9 @@ impl Context {
 
     /// Whether to store `record`, which has the same caller as `work`. Meters its usage if not, and records its
     /// span, so call it once for each activation.
-    pub fn stores(&self, level: StoreLevel, work: &AcceptedWork, record: &Activation) -> bool {
+    pub fn stores(&self, level: StoreLevel, work: &ActionCall, record: &Activation) -> bool {
         if let Some(tracer) = &self.tracer {
-            tracer.activation(&Lineage::of(work), record);
+            tracer.activation(&work.lineage, record);
         }
         let response = &record.response;
         // A rollout or a client waits for the outcome of a task.
@@ -225,27 +225,27 @@ impl Context {
     }
 
     /// Whether `level` and the namespace's limits ask for the record of `work`, which has ended with `status`.
-    pub fn wants_record(&self, level: StoreLevel, work: &AcceptedWork, status: ActivationStatus) -> bool {
+    pub fn wants_record(&self, level: StoreLevel, work: &ActionCall, status: ActivationStatus) -> bool {
         let limits = self.entities.limits_in_effect(&work.namespace);
         limits.store_activations.unwrap_or(true) && (work.extra_logging || level.stores(status))
     }
 
     /// Whether the record of unstarted `work` might not fit into the outbox. The outcome is still unknown, so this
     /// assumes a record unless the namespace stores none.
-    pub fn may_lose_record(&self, work: &AcceptedWork) -> bool {
+    pub fn may_lose_record(&self, work: &ActionCall) -> bool {
         self.records.are_full(&work.namespace)
             && self.entities.limits_in_effect(&work.namespace).store_activations.unwrap_or(true)
     }
 
     /// Returns the outcome of a blocking call that never ran, and stores its record in the background.
-    pub fn end_without_run(&self, work: &AcceptedWork, record: Activation) -> Invoked {
+    pub fn end_without_run(&self, work: &ActionCall, record: Activation) -> Invoked {
         self.meter.calls.count(&record);
         self.count_direct(work, &EndedCall { record: &record, action: None, flow: None });
         self.end_counted(work, record)
     }
 
     /// Counts a blocking call towards the failure rate of its action, unless it is a step of a flow.
-    pub fn count_direct(&self, work: &AcceptedWork, call: &EndedCall<'_>) {
+    pub fn count_direct(&self, work: &ActionCall, call: &EndedCall<'_>) {
         let record = call.record;
         if record.cause.is_some() {
             return;
@@ -263,7 +263,7 @@ impl Context {
     }
 
     /// [`Self::end_without_run`] for a call that the statistics already have.
-    pub fn end_counted(&self, work: &AcceptedWork, record: Activation) -> Invoked {
+    pub fn end_counted(&self, work: &ActionCall, record: Activation) -> Invoked {
         let record = Arc::new(record);
         self.metrics.ended(&record);
         if self.stores(self.config.store_blocking, work, &record) {

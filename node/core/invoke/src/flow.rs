@@ -19,7 +19,7 @@ use std::sync::Arc;
 use protocol::{
     Activation, ActivationId, ActivationStatus, ErrorCode, FullyQualifiedName, RawJson,
     activation::Response,
-    command::AcceptedWork,
+    call::ActionCall,
     flow::{Awaiting, Flow, Frame, Progress},
     messages,
     retry::{RetryPolicy, annotation::WITHDRAWN},
@@ -41,10 +41,7 @@ pub(crate) use self::{
     redrive::{reopen, reroute_conductor},
     steps::{KnownStep, connecting_first_steps, known_steps},
 };
-use crate::{
-    job::{self, Job, by_same_caller, failure},
-    lineage::Lineage,
-};
+use crate::job::{self, Job, by_same_caller, failure};
 
 /// Maximum nesting at run time. Validation cannot rule out cycles that concurrent updates or conductors create.
 const MAX_DEPTH: usize = 128;
@@ -102,7 +99,7 @@ impl Transition {
 /// Starts the flow `action`. `work` is its invocation, whose arguments are the bare payload.
 pub(crate) async fn begin(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &Arc<ResolvedAction>,
     outside: OutsideNames,
     mode: Mode,
@@ -124,7 +121,7 @@ pub(crate) async fn begin(
 /// arguments of `work` are the bare input, and `policy` is the step's.
 pub(crate) async fn repeat(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     mut flow: Flow,
     policy: Option<RetryPolicy>,
 ) -> Transition {
@@ -149,7 +146,7 @@ pub(crate) async fn repeat(
 /// Continues `flow` after its step `work` has ended in `record`.
 pub(crate) async fn resume(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     mut flow: Flow,
     record: &Activation,
     mode: Mode,
@@ -212,7 +209,7 @@ pub(crate) fn awaits_conductor(flow: &Flow) -> bool {
 /// Resolves the action that the unresolved step `work` of `flow` stands for.
 pub(crate) async fn resolve_again(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     flow: &Flow,
 ) -> Result<Arc<ResolvedAction>, EntityError> {
     resolve(entities, flow, &work.action).await
@@ -221,7 +218,7 @@ pub(crate) async fn resolve_again(
 /// Makes the unresolved step `job` a run of `action`.
 pub(crate) fn bind_step(job: &mut Job, action: &ResolvedAction) {
     let work = &mut job.work;
-    (work.action, work.binding, work.revision) = (action.action.fqn(), action.binding.clone(), action.revision);
+    (work.action, work.binding, work.version) = (action.action.fqn(), action.binding.clone(), action.call_version());
     job.flow.iter_mut().for_each(|flow| count_step(Arc::make_mut(flow), action));
 }
 
@@ -274,7 +271,7 @@ enum Instruction {
 struct Interpreter<'a> {
     entities: &'a Entities,
     /// Any activation of the flow: they all have the same caller.
-    caller: &'a AcceptedWork,
+    caller: &'a ActionCall,
     flow: Flow,
     outside: OutsideNames,
     error: PassedError,
@@ -311,14 +308,14 @@ impl Interpreter<'_> {
                         Ok(action) => match action.step_arguments(&input) {
                             Ok(merged) => {
                                 count_step(&mut self.flow, &action);
-                                let (arguments, init_env) = (merged.run.as_str().to_owned(), merged.init_env);
-                                let work = AcceptedWork { arguments, init_env, ..by_same_caller(self.caller, &action) };
+                                let (arguments, init_env) = ((&merged.run).into(), merged.init_env);
+                                let work = ActionCall { arguments, init_env, ..by_same_caller(self.caller, &action) };
                                 return self.into_step(work, Some(action), finished);
                             }
                             Err(error) => Instruction::Fail(application_error(&error.to_string())),
                         },
                         Err(_) if self.is_retryable() && !mistakes::makes(Mistake::EndsFlowAtMissingStep) => {
-                            let work = AcceptedWork {
+                            let work = ActionCall {
                                 arguments: input.as_str().to_owned(),
                                 ..job::unresolved(self.caller, name)
                             };
@@ -365,16 +362,16 @@ impl Interpreter<'_> {
     }
 
     /// Makes `work` a new invocation by the innermost frame, which logs its id.
-    fn component(&mut self, work: AcceptedWork, id: Option<ActivationId>) -> AcceptedWork {
+    fn component(&mut self, work: ActionCall, id: Option<ActivationId>) -> ActionCall {
         let now_ms = clock::unix_ms();
         let activation_id = id.unwrap_or_else(|| ActivationId::new(now_ms));
         self.flow.top.record.logs.push(activation_id.to_string());
-        AcceptedWork { activation_id, cause: Some(self.flow.top.record.activation_id), received_ms: now_ms, ..work }
+        ActionCall { activation_id, cause: Some(self.flow.top.record.activation_id), received_ms: now_ms, ..work }
     }
 
     fn into_step(
         mut self,
-        work: AcceptedWork,
+        work: ActionCall,
         action: Option<Arc<ResolvedAction>>,
         finished: Vec<Activation>,
     ) -> Transition {
@@ -391,7 +388,7 @@ impl Interpreter<'_> {
         if self.flow.outer.len() + 1 >= MAX_DEPTH {
             return Instruction::Fail(application_error(frame::too_long(&self.flow.top)));
         }
-        match self.outside.refusal_by_nested(action, &input, &self.flow, Lineage::sender(self.caller)) {
+        match self.outside.refusal_by_nested(action, &input, &self.flow, self.caller.sender()) {
             Some(text) if frame::is_sequence(&self.flow.top) => return Instruction::Fail(application_error(text)),
             Some(text) => return self.report(text),
             None => {}

@@ -19,7 +19,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use protocol::{NodeId, command::AcceptedWork, peer::gossip::NodeLoad};
+use protocol::{NodeId, call::ActionCall, peer::gossip::NodeLoad};
 use rand::seq::IndexedRandom;
 use whisp_containers::placement::{self, PeerLoad, PlacementRequest};
 use whisp_entities::resolved::ResolvedAction;
@@ -50,7 +50,7 @@ pub(crate) struct Forwarder {
 /// Work that a peer can take. `Outcome` is what its source learns if one does.
 #[async_trait]
 pub(crate) trait Forwardable<Outcome: Send>: Sync {
-    fn work(&self) -> &AcceptedWork;
+    fn work(&self) -> &ActionCall;
 
     fn action(&self) -> &Arc<ResolvedAction>;
 
@@ -106,7 +106,7 @@ impl Forwarder {
 
     /// Whether `work` should pass over a local warm container and ask its actor: this node is draining, or it has no free core
     /// and a peer has both a free core and a warm container.
-    pub fn prefers_peer(&self, work: &AcceptedWork, action: &ResolvedAction) -> bool {
+    pub fn prefers_peer(&self, work: &ActionCall, action: &ResolvedAction) -> bool {
         let is_saturated = self.busy_leases() >= usize::from(self.cores) && !self.is_brief(action);
         (is_saturated || self.context.is_draining())
             && !self.context.members.live().is_empty()
@@ -114,7 +114,7 @@ impl Forwarder {
     }
 
     /// Whether a peer suits `work` better than this node, whose load is `own`.
-    pub fn knows_better_peer(&self, own: &NodeLoad, work: &AcceptedWork, action: &ResolvedAction) -> bool {
+    pub fn knows_better_peer(&self, own: &NodeLoad, work: &ActionCall, action: &ResolvedAction) -> bool {
         self.better_peer(own, action, &self.placement_request(work, action), &[]).is_some()
     }
 
@@ -159,7 +159,7 @@ impl Forwarder {
     }
 
     /// This node's load as it concerns `work`, without the accepted work for which no container has been requested.
-    pub fn own_load(&self, work: &AcceptedWork, action: &ResolvedAction) -> NodeLoad {
+    pub fn own_load(&self, work: &ActionCall, action: &ResolvedAction) -> NodeLoad {
         self.node_load(self.context.pools.load_of(&self.context.pool_id(work, action)))
     }
 
@@ -172,7 +172,7 @@ impl Forwarder {
         NodeLoad { running: pools.running.saturating_sub(workers), cores: self.cores, draining, impaired, ..pools }
     }
 
-    fn placement_request(&self, work: &AcceptedWork, action: &ResolvedAction) -> PlacementRequest {
+    fn placement_request(&self, work: &ActionCall, action: &ResolvedAction) -> PlacementRequest {
         PlacementRequest {
             pool_hash: self.context.pool_id(work, action).hash32(),
             memory_mb: action.action.limits.memory_mb,

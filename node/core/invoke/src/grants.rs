@@ -8,12 +8,10 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use protocol::{EntityName, FullyQualifiedName, command::AcceptedWork, kv::watch::MAX_DEPTH};
+use protocol::{EntityName, FullyQualifiedName, call::ActionCall, kv::watch::MAX_DEPTH};
 use subtle::ConstantTimeEq;
 use whisp_containers::Lease;
 use whisp_entities::resolved::ResolvedAction;
-
-use crate::lineage::Lineage;
 
 const URL: &str = "__OW_STATE_URL";
 pub(crate) const TOKEN: &str = "__OW_STATE_TOKEN";
@@ -68,7 +66,7 @@ impl Grants {
     pub(crate) fn issue(
         &self,
         lease: &mut Lease,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &ResolvedAction,
         env: &mut Vec<(String, String)>,
     ) {
@@ -96,7 +94,7 @@ impl Grants {
             id,
             token,
             apps,
-            depths: Mutex::new(Depths { last: Lineage::of(work).watch_depth(), ..Depths::default() }),
+            depths: Mutex::new(Depths { last: work.lineage.watch_depth(), ..Depths::default() }),
             table: Arc::clone(&self.table),
         });
         self.table.write().insert(id, Arc::downgrade(&grant));
@@ -139,9 +137,9 @@ impl Drop for Grant {
 
 impl Running {
     /// `None` if the container has no grant.
-    pub fn begin(lease: &Lease, work: &AcceptedWork) -> Option<Self> {
+    pub fn begin(lease: &Lease, work: &ActionCall) -> Option<Self> {
         let grant: Arc<Grant> = lease.attachment.clone()?.downcast().ok()?;
-        let depth = Lineage::of(work).watch_depth();
+        let depth = work.lineage.watch_depth();
         let mut depths = grant.depths.lock();
         depths.running[usize::from(depth)] += 1;
         depths.last = depth;

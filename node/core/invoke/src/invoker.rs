@@ -59,7 +59,11 @@ use std::{
 
 use futures_util::TryFutureExt;
 use prometheus_client::registry::Registry;
-use protocol::{ActivationId, EntityName, command::AcceptedWork, identity::Identity};
+use protocol::{
+    ActivationId, EntityName,
+    call::{ActionCall, Caller},
+    identity::Identity,
+};
 use raft_store::mistakes::{self, Mistake};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::fair_permits::BudgetPermit;
@@ -96,12 +100,10 @@ use crate::{
     activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
     apps::{AppLimits, AppParts, Apps, WarmingCandidates},
     backlog::Backlog,
-    call_chain::ContainerChains,
-    context::{ARGUMENT_BYTES, ActiveTable, Context, DetachOnDrop},
+    context::{ARGUMENT_BYTES, ActiveTable, ContainerChains, Context, DetachOnDrop},
     grants::Grants,
     job::{Answered, Job},
     launch::Launcher,
-    lineage::Lineage,
     logs::{AppLogs, RunningLogs},
     maps::{MapParts, MapSettings, Maps},
     open_streams::OpenStreams,
@@ -339,32 +341,20 @@ impl Invoker {
 
     /// The caller of work that a feed or web action starts as `user`. Such work belongs to the
     /// namespace, and continues without that user.
-    pub fn namespace_caller(&self, user: &Identity) -> Arc<Identity> {
-        let context = &self.0.context;
-        let outlives_user = !mistakes::makes(Mistake::TiesFeedWorkToUser);
-        Arc::new(if outlives_user { context.keys.namespace_identity(user) } else { user.clone() })
+    pub fn namespace_caller(&self, user: &Identity) -> Caller {
+        if mistakes::makes(Mistake::TiesFeedWorkToUser) {
+            user.into()
+        } else {
+            self.0.context.keys.namespace_caller(user)
+        }
     }
 
     /// Gives `invocation` its activation id.
-    fn new_work(&self, invocation: AdmittedInput<Invocation>) -> (AcceptedWork, Arc<ResolvedAction>) {
-        let Invocation { identity, action, arguments, init_env, transaction_id, received_ms, extra_logging, .. } =
+    fn new_work(&self, invocation: AdmittedInput<Invocation>) -> (ActionCall, Arc<ResolvedAction>) {
+        let Invocation { caller, action, arguments, init_env, lineage, received_ms, extra_logging, .. } =
             invocation.into_inner();
-        let work = AcceptedWork {
-            activation_id: ActivationId::new(clock::unix_ms()),
-            action: action.action.fqn(),
-            binding: action.binding.clone(),
-            revision: action.revision,
-            subject: identity.subject.clone(),
-            namespace: identity.namespace.clone(),
-            key_uuid: identity.uuid.clone(),
-            transaction_id: self.0.context.with_trace(&transaction_id),
-            arguments: arguments.as_str().to_owned(),
-            init_env,
-            cause: None,
-            received_ms,
-            extra_logging,
-        };
-        (work, action)
+        let call = action.call(ActivationId::new(clock::unix_ms()), caller, self.0.context.with_trace(lineage));
+        (ActionCall { arguments: (&arguments).into(), init_env, received_ms, extra_logging, ..call }, action)
     }
 
     /// Accepts `job`, which has no idempotency key. `permit` covers the arguments' memory.
@@ -375,8 +365,7 @@ impl Invoker {
         permit: Option<BudgetPermit>,
     ) -> impl Future<Output = Result<Invoked, InvocationError>> + use<> {
         let late = job.responder.take().map(|_| {
-            let id = job.work.activation_id;
-            Lineage::update(&mut job.work, |lineage| lineage.chain.accepted_web_call = Some(id));
+            job.work.lineage.chain.accepted_web_call = Some(job.work.activation_id);
             (self.0.context.meter.calls.clone(), job.work.namespace.clone(), Arc::clone(&action))
         });
         Arc::clone(&self.0.backlog).accept(job, Some(action), permit, None).inspect_ok(move |_| {

@@ -8,14 +8,19 @@ use std::{
 };
 
 use protocol::{
-    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, TransactionId, activation::Response,
-    command::AcceptedWork, envelope::UNRESOLVED, flow::Flow, identity::Identity, json::Members, map::share::ItemRates,
-    ordering::OrderingTerms, task::Task,
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson,
+    activation::Response,
+    call::{ActionCall, Caller, Lineage, Version},
+    flow::Flow,
+    json::Members,
+    map::share::ItemRates,
+    ordering::OrderingTerms,
+    task::Task,
 };
 use whisp_base::{clock, stable_hash::StableHasher};
 use whisp_containers::{
     PoolId, PoolSpec, Pools, Workload,
-    queue::{Entry, Lane, Origin},
+    queue::{Entry, Lane, Origin, ParentLink},
 };
 use whisp_entities::{Entities, EntityError, auth::Generations, incarnation::Incarnation, resolved::ResolvedAction};
 
@@ -23,7 +28,6 @@ use self::unmerged::Unmerged;
 use crate::{
     activations::record::{self, Times},
     api_key,
-    lineage::Lineage,
     stream::{Opened, Sink},
     telemetry::Transaction,
     web::{self, HttpOutcome, Responder},
@@ -32,7 +36,7 @@ use crate::{
 /// A validated request to run an action.
 #[derive(Debug, Clone)]
 pub struct Invocation {
-    pub identity: Arc<Identity>,
+    pub caller: Caller,
     pub action: Arc<ResolvedAction>,
     /// From [`ResolvedAction::arguments`].
     pub arguments: RawJson,
@@ -40,7 +44,7 @@ pub struct Invocation {
     pub init_env: Vec<(String, String)>,
     /// How long the caller waits for the result; `None`: not at all.
     pub blocking: Option<Duration>,
-    pub transaction_id: TransactionId,
+    pub lineage: Lineage,
     /// When the request arrived, milliseconds since the epoch.
     pub received_ms: u64,
     /// `X-OW-EXTRA-LOGGING: on`: the record is stored whatever the level.
@@ -65,7 +69,7 @@ pub enum Answered {
 /// One activation on its way to a container.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
-    pub work: AcceptedWork,
+    pub work: ActionCall,
     /// The position of the sequence or composition that it is a step of.
     pub flow: Option<Arc<Flow>>,
     /// Set while the visitor of a web action waits for this job itself, and not for a flow around it.
@@ -88,7 +92,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    pub fn new(work: AcceptedWork, flow: Option<Arc<Flow>>) -> Self {
+    pub fn new(work: ActionCall, flow: Option<Arc<Flow>>) -> Self {
         let invoked_ms = flow.as_ref().map_or(work.received_ms, |flow| flow.outermost().start_ms);
         Self {
             work,
@@ -126,14 +130,14 @@ impl Job {
 
     /// Whether this step stands for an action that its flow could not resolve.
     pub fn is_unresolved(&self) -> bool {
-        self.work.revision == UNRESOLVED
+        self.work.version == Version::Unresolved
     }
 }
 
 /// [`Job::action`] for the parts of a job.
 pub(crate) async fn action_of(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     task: Option<&Arc<Task>>,
 ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
     match task {
@@ -149,13 +153,11 @@ pub(crate) async fn action_of(
 /// outside Whisp, such as a database, so an older version must not exceed it.
 pub(crate) async fn with_current_cap(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     mut action: Arc<ResolvedAction>,
 ) -> Arc<ResolvedAction> {
-    if !work.revision.is_pinned() || action.app.is_some() {
-        return action;
-    }
-    let unpinned = AcceptedWork { revision: work.revision.unpinned(), ..without_arguments(work) };
+    let (Version::Pinned(revision), None) = (work.version, &action.app) else { return action };
+    let unpinned = ActionCall { version: Version::Routed(revision), ..without_arguments(work) };
     if let Ok(Some(current)) = Box::pin(entities.action_for(&unpinned)).await
         && current.action.limits.instances != action.action.limits.instances
     {
@@ -168,7 +170,7 @@ pub(crate) async fn with_current_cap(
 /// No task runs in a later app of the same name.
 async fn app_of(
     entities: &Entities,
-    work: &AcceptedWork,
+    work: &ActionCall,
     task: &Arc<Task>,
 ) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
     let app = if !task.is_release() {
@@ -178,14 +180,14 @@ async fn app_of(
     } else {
         None
     };
-    let is_same_app = Incarnation::read(entities, &work.action).await?.includes(work.revision);
+    let is_same_app = Incarnation::read(entities, &work.action).await?.has(work.version);
     Ok(app.filter(|_| is_same_app).map(|app| Arc::new(app.for_task(task))))
 }
 
 /// Whether work that was prepared for `decided` may start as it is, now that it resolves to `current`.
 pub(crate) fn is_unchanged(decided: &Arc<ResolvedAction>, current: &Arc<ResolvedAction>) -> bool {
     let is_equal = || {
-        (decided.revision, decided.environment) == (current.revision, current.environment)
+        (decided.call_version(), decided.environment) == (current.call_version(), current.environment)
             && decided.parameters == current.parameters
     };
     Arc::ptr_eq(decided, current) || is_equal()
@@ -202,40 +204,31 @@ pub(crate) fn members_with_headers(payload: &str) -> Option<Members<'_>> {
 }
 
 /// A copy of `work` that resolves to the same action and pool.
-pub(crate) fn without_arguments(work: &AcceptedWork) -> AcceptedWork {
+pub(crate) fn without_arguments(work: &ActionCall) -> ActionCall {
     let (binding, init_env) = (work.binding.clone(), work.init_env.clone());
-    AcceptedWork { binding, revision: work.revision, init_env, ..unresolved(work, work.action.clone()) }
+    ActionCall { binding, version: work.version, init_env, ..unresolved(work, work.action.clone()) }
 }
 
 /// An invocation of `action` by the caller of `work`, without arguments. It has the id of `work` and no cause.
-pub(crate) fn by_same_caller(work: &AcceptedWork, action: &ResolvedAction) -> AcceptedWork {
-    AcceptedWork { binding: action.binding.clone(), revision: action.revision, ..unresolved(work, action.action.fqn()) }
+pub(crate) fn by_same_caller(work: &ActionCall, action: &ResolvedAction) -> ActionCall {
+    ActionCall {
+        binding: action.binding.clone(),
+        version: action.call_version(),
+        ..unresolved(work, action.action.fqn())
+    }
 }
 
 /// [`by_same_caller`] for the action `name`, which has not been resolved.
-pub(crate) fn unresolved(work: &AcceptedWork, name: FullyQualifiedName) -> AcceptedWork {
-    AcceptedWork {
-        activation_id: work.activation_id,
-        action: name,
-        binding: None,
-        revision: UNRESOLVED,
-        subject: work.subject.clone(),
-        namespace: work.namespace.clone(),
-        key_uuid: work.key_uuid.clone(),
-        transaction_id: work.transaction_id.clone(),
-        arguments: String::new(),
-        init_env: Vec::new(),
-        cause: None,
-        received_ms: work.received_ms,
-        extra_logging: work.extra_logging,
-    }
+pub(crate) fn unresolved(work: &ActionCall, name: FullyQualifiedName) -> ActionCall {
+    let call = ActionCall::new(work.activation_id, name, Version::Unresolved, work.caller(), work.lineage.clone());
+    ActionCall { received_ms: work.received_ms, extra_logging: work.extra_logging, ..call }
 }
 
 /// The pool that runs `work`.
 pub(crate) fn pool_spec(
     pools: &Pools,
     generations: &Generations,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
 ) -> PoolSpec {
     let image = match &action.action.exec {
@@ -247,7 +240,7 @@ pub(crate) fn pool_spec(
     let (id, kind, limits) = (pool_id(generations, work, action), action.action.exec.kind(), &action.action.limits);
     let has_own_runtime =
         action.build.as_ref().is_some_and(|record| whisp_containers::built::has_own_runtime(record, kind));
-    let is_isolated = Lineage::isolation(work).is_some();
+    let is_isolated = work.lineage.chain.isolation.is_some();
     let slots = match id.workload {
         Workload::Function if is_isolated => 1,
         Workload::Function if has_own_runtime => pools.slots_with_own_runtime(kind, limits.concurrency),
@@ -264,25 +257,27 @@ pub(crate) fn pool_spec(
 }
 
 /// The queue entry of `work` in `lane`, as of now.
-pub(crate) fn entry_of(work: &AcceptedWork, lane: Lane, origin: Origin) -> Entry {
-    let parentage = Lineage::of(work).chain.parentage;
+pub(crate) fn entry_of(work: &ActionCall, lane: Lane, origin: Origin) -> Entry {
+    let parentage = &work.lineage.chain.parentage;
     Entry {
         depth: parentage.depth,
-        parent: parentage.link_to(&work.action),
+        parent: ParentLink::new(parentage, &work.action),
         ..Entry::new(lane, origin, Instant::now())
     }
 }
 
 /// The logging context of `work`.
-pub(crate) fn transaction(work: &AcceptedWork) -> Transaction {
-    Transaction { id: TransactionId(work.transaction_id.as_str().into()), extra_logging: work.extra_logging }
+pub(crate) fn transaction(work: &ActionCall) -> Transaction {
+    let lineage = &work.lineage;
+    let (id, trace, origin) = (lineage.id().clone(), lineage.trace, lineage.origin.clone());
+    Transaction { id, trace, origin, extra_logging: work.extra_logging }
 }
 
 /// Containers are shared by one revision of an action, with the same stored init parameters, and one generation of
 /// one invoking namespace only. The isolated items of maps have pools of their own.
-pub(crate) fn pool_id(generations: &Generations, work: &AcceptedWork, action: &ResolvedAction) -> PoolId {
+pub(crate) fn pool_id(generations: &Generations, work: &ActionCall, action: &ResolvedAction) -> PoolId {
     let environment = api_key::pool_environment(action, &work.init_env);
-    let environment = match Lineage::isolation(work).filter(|_| action.app.is_none()) {
+    let environment = match work.lineage.chain.isolation.filter(|_| action.app.is_none()) {
         Some(isolation) => StableHasher::new().u64(environment).str(isolation.element()).finish(),
         None => environment,
     };
@@ -290,7 +285,7 @@ pub(crate) fn pool_id(generations: &Generations, work: &AcceptedWork, action: &R
         namespace: work.namespace.clone(),
         generation: generations.current(&work.namespace).number,
         action: action.action.fqn(),
-        revision: action.revision.unpinned(),
+        revision: action.revision,
         environment,
         workload: workload(action),
     }
@@ -307,7 +302,7 @@ fn workload(action: &ResolvedAction) -> Workload {
 }
 
 /// The record of an activation that no container ran.
-pub(crate) fn never_ran(work: &AcceptedWork, action: &ResolvedAction, response: Response) -> Activation {
+pub(crate) fn never_ran(work: &ActionCall, action: &ResolvedAction, response: Response) -> Activation {
     record::record(work, action, response, &Times::never_ran(work.received_ms, clock::unix_ms()))
 }
 
@@ -320,21 +315,22 @@ pub(crate) fn failure(status: ActivationStatus, text: &str) -> Response {
 pub(crate) mod fixtures {
     use protocol::{
         EntityName, Revision,
+        call::Principal,
         entity::{Action, ActionLimits, Exec, Parameters, SemVer},
     };
 
     use super::*;
 
-    pub fn work() -> AcceptedWork {
-        AcceptedWork {
+    pub fn work() -> ActionCall {
+        ActionCall {
             activation_id: ActivationId::new(clock::unix_ms()),
             action: FullyQualifiedName::parse("guest/a").unwrap(),
             binding: None,
-            revision: Revision(1),
+            version: Version::Routed(Revision(1)),
             subject: "guest".into(),
             namespace: EntityName::new("guest").unwrap(),
-            key_uuid: "uuid".into(),
-            transaction_id: "t".into(),
+            principal: Principal::Key("uuid".into()),
+            lineage: "t".into(),
             arguments: "{}".into(),
             init_env: Vec::new(),
             cause: None,
@@ -365,6 +361,6 @@ pub(crate) mod fixtures {
             limits: ActionLimits::default(),
             updated_ms: 0,
         };
-        Arc::new(ResolvedAction::new(action, work().revision, None, None, None))
+        Arc::new(ResolvedAction::new(action, Revision(1), None, None, None))
     }
 }

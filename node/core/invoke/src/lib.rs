@@ -12,9 +12,6 @@
 //! | `chunk` | reading from a connection without keeping a buffer |
 //! | `media_type` | the media types of bodies |
 //! | `large_payloads` | the budgets for large payloads |
-//! | `call_chain` | the callers of a nested call |
-//! | `trace_origin` | what has triggered a trace, and its `tracestate` |
-//! | `lineage` | the trace and the call chain that work carries |
 //! | `web` | the rules for the results of web actions |
 //! | [`telemetry`] | logging contexts and traces |
 //! | `grants` | the tokens with which containers reach their state |
@@ -54,7 +51,6 @@ pub mod apps;
 mod backlog;
 pub mod build_history;
 mod built;
-pub mod call_chain;
 mod chunk;
 pub mod config;
 mod context;
@@ -68,7 +64,6 @@ pub mod large_payloads;
 mod launch;
 #[cfg(test)]
 mod layering;
-pub mod lineage;
 pub mod logs;
 pub mod maps;
 pub mod media_type;
@@ -83,7 +78,6 @@ pub mod stream;
 pub mod tasks;
 pub mod telemetry;
 pub mod throttle;
-pub mod trace_origin;
 pub mod usage;
 pub mod web;
 pub mod workers;

@@ -18,8 +18,12 @@ use std::{
 
 use futures_util::FutureExt;
 use protocol::{
-    Activation, ActivationStatus, ByteSize, action_proxy::Run, activation::Response, command::AcceptedWork,
-    entity::Parameter, messages,
+    Activation, ActivationStatus, ByteSize,
+    action_proxy::Run,
+    activation::Response,
+    call::{ActionCall, CallChain, legacy},
+    entity::Parameter,
+    messages,
 };
 use whisp_base::clock;
 use whisp_containers::{
@@ -49,11 +53,9 @@ use crate::{
         record::{self, Times},
     },
     api_key,
-    call_chain::CallChain,
     context::{ActiveGuard, Context},
     grants::Running,
     job::{Job, failure},
-    lineage::Lineage,
     logs::mask::mask_call_keys,
     shortage::{Shortages, no_container},
     stream::{Relay, Summary},
@@ -273,8 +275,8 @@ async fn run_somewhere(
 
 /// Stops the code of `work` before its record releases its ordering key, if it has one. Destroying the container is
 /// not enough, because that happens in the background. A shared container must keep running for its other activations.
-async fn halt_key_holder(work: &AcceptedWork, lease: &mut Lease) {
-    if lease.is_shared() || !Lineage::of(work).chain.holds_key {
+async fn halt_key_holder(work: &ActionCall, lease: &mut Lease) {
+    if lease.is_shared() || !work.lineage.chain.holds_key {
         return;
     }
     if let Err(error) = lease.container.halt().await {
@@ -287,7 +289,7 @@ async fn halt_key_holder(work: &AcceptedWork, lease: &mut Lease) {
 }
 
 /// The outcome when no container ran the work. `response` gives the reason, if known.
-fn nowhere(work: &AcceptedWork, response: Option<Response>) -> Ran {
+fn nowhere(work: &ActionCall, response: Option<Response>) -> Ran {
     let platform = || failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
     Ran {
         response: response.unwrap_or_else(platform),
@@ -302,7 +304,7 @@ fn stopped(context: &Context, active: &ActiveGuard) -> Response {
 }
 
 /// Only destroying its container stops an action. A shared container is destroyed once its other activations end.
-fn cancelled(work: &AcceptedWork, start_ms: u64, response: Response) -> Attempt {
+fn cancelled(work: &ActionCall, start_ms: u64, response: Response) -> Attempt {
     let (wait_ms, end_ms) = (start_ms.saturating_sub(work.received_ms), clock::unix_ms().max(start_ms));
     let times = Times { start_ms, end_ms, wait_ms, ..Times::default() };
     Attempt::Ran { response, times, reusable: false }
@@ -384,13 +386,12 @@ async fn attempt(
         "activation started"
     );
     let deadline_ms = run_began_ms + u64::from(limits.timeout_ms);
-    let mut lineage = Lineage::of(work);
-    if lineage.chain.parentage.depth > 0 {
-        lease.begin_child(std::mem::take(&mut lineage.chain.parentage));
+    let chain = &work.lineage.chain;
+    if chain.parentage.depth > 0 {
+        lease.begin_child(chain.parentage.clone());
     }
-    let lineage = lineage.inside(work.activation_id, deadline_ms);
     // Concurrent activations share their address and their environment, so their requests cannot be told apart.
-    let lineage = if lease.is_shared() { lineage.with_chain(CallChain::default()) } else { lineage };
+    let chain = if lease.is_shared() { CallChain::default() } else { chain.inside(work.activation_id, deadline_ms) };
     // The arguments may be large, so they are sent in place instead of being copied into the body.
     let mut envelope = Run {
         value: "",
@@ -398,13 +399,13 @@ async fn attempt(
         action_name: &action.full_name,
         action_version: &action.version,
         activation_id: &work.activation_id.to_string(),
-        transaction_id: &lineage.encode(),
+        transaction_id: &legacy::request_id(work.lineage.id(), &chain),
         // The container reads the system clock.
         deadline_ms: clock::system_ms() + u64::from(limits.timeout_ms),
         api_key: api_key.as_deref(),
     }
     .body();
-    let _caller = context.callers.register(lease.container.source_address(), lineage.chain);
+    let _caller = context.callers.register(lease.container.source_address(), chain);
     context.add_traceparent(&mut envelope, work);
     let (before, after) = envelope.as_bytes().split_at(ARGUMENTS_OFFSET);
     let body = [before, arguments.as_bytes(), after];
@@ -476,7 +477,7 @@ fn out_of_memory(times: Times, findings: &mut Findings) -> Attempt {
 
 /// Fails an activation whose parameter cannot be decrypted; the container is untouched. The fault cannot be attributed,
 /// because an action's author can mark any value as encrypted.
-fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt {
+fn unreadable(work: &ActionCall, error: &UnlockError, times: Times) -> Attempt {
     tracing::warn!(activation_id = %work.activation_id,
         action = %work.action,
         %error,
@@ -486,7 +487,7 @@ fn unreadable(work: &AcceptedWork, error: &UnlockError, times: Times) -> Attempt
 }
 
 /// Fails an activation of a built-in action that cannot have its bound credentials; the container is untouched.
-fn without_credentials(work: &AcceptedWork, error: &EntityError, times: Times) -> Attempt {
+fn without_credentials(work: &ActionCall, error: &EntityError, times: Times) -> Attempt {
     if let EntityError::Refused(_, cause) = error {
         return refused(cause, times);
     }

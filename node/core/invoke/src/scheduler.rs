@@ -11,7 +11,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::command::AcceptedWork;
+use protocol::call::ActionCall;
 use whisp_containers::{
     AcquireError, Lease,
     backend::CreateError,
@@ -53,7 +53,7 @@ impl Scheduler {
     /// Queues `work` as `entry` until `deadline`. Cancel safe.
     pub async fn wait(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &Arc<ResolvedAction>,
         entry: Entry,
         deadline: Instant,

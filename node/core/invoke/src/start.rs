@@ -12,7 +12,7 @@ mod tests;
 use std::sync::Arc;
 
 use protocol::{
-    Activation, ActivationStatus, activation::Response, command::AcceptedWork, limits::EffectiveLimits, messages,
+    Activation, ActivationStatus, activation::Response, call::ActionCall, limits::EffectiveLimits, messages,
 };
 use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
@@ -142,7 +142,7 @@ pub(crate) fn mark_arguments(context: &Context, job: &mut Job, action: &Resolved
     };
     if is_merged
         && is_checked()
-        && let Some(marked) = action.with_all_marks(&work.arguments)
+        && let Some(marked) = action.with_all_setters(&work.arguments)
     {
         work.arguments = marked;
     }
@@ -152,7 +152,7 @@ pub(crate) fn mark_arguments(context: &Context, job: &mut Job, action: &Resolved
 pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     let Facts { caller, feed_access, may_read_parameters, action, limits } = facts;
     let version = action.as_ref().ok().map(|action| action.action.version);
-    let reject = |work: &AcceptedWork, version, response, visibility| {
+    let reject = |work: &ActionCall, version, response, visibility| {
         let record = record::fallback(work, version, response, clock::unix_ms());
         Verdict::Reject(Box::new(Rejection { record, visibility }))
     };
@@ -224,7 +224,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     }
 }
 
-fn unreadable(work: &AcceptedWork, error: &EntityError) -> Response {
+fn unreadable(work: &ActionCall, error: &EntityError) -> Response {
     tracing::error!(activation_id = %work.activation_id, %error, "failed to read action");
     let text = match error {
         EntityError::Refused(..) | EntityError::Corrupted(_) => messages::ACTION_VERSION_MISMATCH,

@@ -17,7 +17,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use protocol::{TransactionId, trace::TraceContext};
+use protocol::{TransactionId, call::TraceOrigin, trace::TraceContext};
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{
     Event, Level, Metadata, Subscriber,
@@ -36,8 +36,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-use crate::trace_origin::TraceOrigin;
-use crate::{config::LogFormat, lineage::Lineage};
+use crate::config::LogFormat;
 
 /// Environment variable that chooses what is logged, such as `debug` or `info,node::containers=trace`.
 pub const FILTER_VARIABLE: &str = "WHISP_LOG";
@@ -118,8 +117,10 @@ fn with_targets(directives: &str) -> String {
 /// The logging context of one request.
 #[derive(Debug, Clone)]
 pub struct Transaction {
-    /// May be followed by a trace context, which log lines leave out.
     pub id: TransactionId,
+    /// What the work of the request inherits, if tracing is on.
+    pub trace: Option<TraceContext>,
+    pub origin: TraceOrigin,
     /// `X-OW-EXTRA-LOGGING: on`: lines at `debug` are logged, too.
     pub extra_logging: bool,
 }
@@ -142,12 +143,12 @@ pub fn in_this_transaction<F: Future>(future: F) -> TaskLocalFuture<Option<Trans
 
 /// The trace context of the current transaction.
 pub fn current_trace() -> Option<TraceContext> {
-    TRANSACTION.try_with(|this| Lineage::decode(&this.as_ref()?.id.0).trace).ok().flatten()
+    TRANSACTION.try_with(|this| this.as_ref()?.trace).ok().flatten()
 }
 
 /// The origin of the current transaction's trace.
 pub(crate) fn current_origin() -> Option<TraceOrigin> {
-    TRANSACTION.try_with(|this| Some(Lineage::decode(&this.as_ref()?.id.0).origin)).ok().flatten()
+    TRANSACTION.try_with(|this| Some(this.as_ref()?.origin.clone())).ok().flatten()
 }
 
 fn this_transaction() -> Option<Transaction> {
@@ -255,7 +256,7 @@ where
         };
         let mut line = String::new();
         self.one.format_event(context, Writer::new(&mut line), event)?;
-        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), Lineage::decode(&transaction.id.0).id))
+        writeln!(writer, "{}", (self.name)(line.trim_end_matches('\n'), &transaction.id.0))
     }
 }
 
@@ -281,8 +282,7 @@ mod tests {
     }
 
     fn transaction(extra_logging: bool) -> Transaction {
-        let id = TraceContext { trace: 1, span: 1, sampled: true }.appended_to("t\"1");
-        Transaction { id: TransactionId(id.into()), extra_logging }
+        Transaction { id: TransactionId("t\"1".into()), trace: None, origin: TraceOrigin::default(), extra_logging }
     }
 
     #[test]

@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use protocol::{
     Activation, ActivationStatus, RawJson,
     activation::Response,
+    call::ActionCall,
     call_stats::{DELIBERATE_STATUS, HTTP_STATUS, WEB_ERROR, http_status},
-    command::AcceptedWork,
     entity::Action,
     flow::Flow,
     json::Members,
@@ -20,7 +20,6 @@ use serde_json::json;
 
 pub use self::uncaught::is_uncaught;
 pub(crate) use self::uncaught::{StepExceptions, mark_run};
-use crate::lineage::Lineage;
 
 /// The annotation that selects [`Rules::Strict`]. Only the JSON value `true` counts.
 pub const STRICT: &str = protocol::annotations::WEB_STRICT;
@@ -141,8 +140,8 @@ impl HttpOutcome {
 }
 
 /// Lets a visitor's error or complaint lead to `record`: adds the ID, the method and the path of the request `work`.
-pub(crate) fn note_request(record: &mut Activation, work: &AcceptedWork) {
-    let id: &str = request_id::shortened(Lineage::of(work).id);
+pub(crate) fn note_request(record: &mut Activation, work: &ActionCall) {
+    let id: &str = request_id::shortened(&work.lineage.id().0);
     record.annotations.set(request_id::ANNOTATION, RawJson::string(id));
     let members = Members::parse(&work.arguments).ok();
     let text = |name: &str| serde_json::from_str::<String>(members.as_ref()?.get(name)?.get()).ok();

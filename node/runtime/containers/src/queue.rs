@@ -70,7 +70,7 @@ pub use self::{
     effect::{Effect, Redirect, Refusal},
     history::Observation,
     lanes::{Entry, Lane, Origin, Ticket},
-    parents::{MAX_WAITING_ACTIONS, ParentId, ParentLink, Parentage},
+    parents::ParentLink,
     pool::PoolHandle,
     router::{LocalState, Offer, Router},
 };

@@ -6,9 +6,15 @@
 use std::sync::Arc;
 
 use actix_web::HttpResponse;
-use protocol::{FullyQualifiedName, RawJson, entity::RuleStatus, json::Members, messages};
+use protocol::{
+    FullyQualifiedName, RawJson,
+    call::{Lineage, Sender},
+    entity::RuleStatus,
+    json::Members,
+    messages,
+};
 use whisp_entities::arguments::rule_payload;
-use whisp_invoke::{Firing, RuleOutcome, call_chain::Sender, has_active_rule, parameters_json};
+use whisp_invoke::{Firing, RuleOutcome, has_active_rule, parameters_json};
 
 use super::invoke;
 use crate::api::request::{
@@ -65,7 +71,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         rules.push((link.clone(), outcome));
     }
     let firing = Firing {
-        identity: Arc::clone(&call.caller),
+        caller: (&*call.caller).into(),
         trigger: name,
         version: trigger.version,
         parameters,
@@ -74,7 +80,7 @@ pub async fn fire(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Res
         sender: Sender::Member,
         source_keys: None,
         rules,
-        transaction_id: call.transaction.clone(),
+        lineage: Lineage::new(call.transaction.clone()),
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     };

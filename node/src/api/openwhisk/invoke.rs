@@ -114,16 +114,15 @@ pub(crate) async fn invoke_when(
         Box::pin(retain_version(call, &action, &wanted)).await?;
     }
     let invoker = &call.state.invoker;
-    let transaction_id =
-        ordered_calls::with_call_chain(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait)
-            .await?;
+    let lineage =
+        ordered_calls::lineage(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait).await?;
     let invocation = arguments.map(|arguments| Invocation {
-        identity: call.caller.clone(),
+        caller: (&*call.caller).into(),
         action,
         arguments: arguments.run,
         init_env: arguments.init_env,
         blocking: wanted.wait,
-        transaction_id,
+        lineage,
         received_ms: call.received_ms,
         extra_logging: call.extra_logging,
     });
@@ -147,7 +146,7 @@ pub(crate) async fn invoke_when(
 /// Keeps updates from deleting the version that `call` names before it has run.
 async fn retain_version(call: &Call, action: &ResolvedAction, wanted: &Wanted) -> Result<(), EntityError> {
     let holds = VersionHolds::new(call.state.entities.clone());
-    match holds.take_for_call(&action.action.fqn(), action.revision.unpinned()).await {
+    match holds.take_for_call(&action.action.fqn(), action.revision).await {
         gone @ Err(EntityError::Refused(ErrorCode::NotFound, _)) => gone,
         // A blocking call needs no disk space to run, and its caller sees a failure.
         Err(_) if wanted.wait.is_some() => Ok(()),

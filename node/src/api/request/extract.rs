@@ -13,6 +13,7 @@ use actix_web::{
 use percent_encoding::percent_decode_str;
 use protocol::{
     ActivationId, EntityName, EntityPath, ErrorCode, FullyQualifiedName, RawJson, TransactionId,
+    call::legacy::split_request_id,
     identity::Identity,
     json::ObjectWriter,
     messages,
@@ -23,7 +24,7 @@ use whisp_entities::{
     EntityError,
     auth::{Access, Caller, Refusal},
 };
-use whisp_invoke::{lineage::Lineage, telemetry::current_trace};
+use whisp_invoke::telemetry::current_trace;
 
 use super::{body::BodyBudget, error::ApiError, respond::REQUEST_ID, traces::TRACEPARENT};
 use crate::api::{ApiState, transport::proxies::client_address};
@@ -259,7 +260,7 @@ pub fn percent_decoded(text: &str, plus_is_space: bool) -> Option<Cow<'_, str>> 
 /// The caller's id for the request, or 32 random letters and digits. Ids that begin with `sid_` are the system's.
 pub fn transaction_id(request: &HttpRequest) -> TransactionId {
     let given =
-        request.headers().get(REQUEST_ID).and_then(|value| value.to_str().ok()).map(|text| Lineage::decode(text).id);
+        request.headers().get(REQUEST_ID).and_then(|value| value.to_str().ok()).map(|text| split_request_id(text).0);
     match given.filter(|id| (1..=MAX_TRANSACTION_ID).contains(&id.len()) && !id.starts_with("sid_")) {
         Some(id) => TransactionId(id.into()),
         None => new_transaction_id(),
@@ -460,6 +461,7 @@ mod tests {
     fn transaction_ids_are_adopted_unless_they_are_the_systems() {
         let id = |value: &str| transaction_id(&TestRequest::get().insert_header((REQUEST_ID, value)).to_http_request());
         assert_eq!(&*id("mine").0, "mine");
+        assert_eq!([&*id("order~whisp~17").0, &*id("order~whisp~maps1").0], ["order~whisp~17", "order"]);
         assert_ne!(&*id("sid_x").0, "sid_x");
         let made = transaction_id(&TestRequest::get().to_http_request());
         assert!(made.0.len() == 32 && made.0.bytes().all(|byte| byte.is_ascii_alphanumeric()));

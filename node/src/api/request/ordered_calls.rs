@@ -8,10 +8,11 @@ use actix_web::{
 };
 use protocol::{
     ErrorCode, TransactionId,
+    call::{Lineage, legacy::split_request_id},
     ordering::{self, MAX_KEY_BYTES},
 };
 use whisp_entities::auth::AdmittedInput;
-use whisp_invoke::{Invocation, InvocationError, Invoker, lineage::Lineage};
+use whisp_invoke::{Invocation, InvocationError, Invoker};
 use whisp_public_api::routes::NamespaceRoute;
 
 use super::{
@@ -68,21 +69,18 @@ pub(crate) async fn accept(
     }
 }
 
-/// The transaction ID `id` of a call, with the call chain of the action that sent `request`, if any.
-pub(crate) async fn with_call_chain(
+/// The lineage of the call `id`, with the call chain of the action that sent `request`, if any.
+pub(crate) async fn lineage(
     invoker: &Invoker,
     request: &HttpRequest,
     id: &TransactionId,
     received_ms: u64,
     wait: Option<Duration>,
-) -> Result<TransactionId, InvocationError> {
-    let from_header = || Some(Lineage::decode(request.headers().get(REQUEST_ID)?.to_str().ok()?).chain);
+) -> Result<Lineage, InvocationError> {
+    let from_header = || split_request_id(request.headers().get(REQUEST_ID)?.to_str().ok()?).1;
     let peer = SocketAddr::new(peer_address(request), request.peer_addr().map_or(0, |peer| peer.port()));
     let chain = invoker.chain_of_request(peer, from_header, received_ms, wait).await?;
-    if chain.is_empty() {
-        return Ok(id.clone());
-    }
-    Ok(TransactionId(Lineage::decode(&id.0).with_chain(chain).encode().into()))
+    Ok(Lineage::new(id.clone()).with_chain(chain))
 }
 
 /// Refuses a key on the routes that start work, other than invocations.

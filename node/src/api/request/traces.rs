@@ -2,12 +2,8 @@
 
 use actix_web::{HttpMessage, HttpRequest};
 use protocol::trace::TraceContext;
-use protocol::{FullyQualifiedName, TransactionId};
-use whisp_invoke::{
-    lineage::Lineage,
-    telemetry::tracer::{RequestSpan, Tracer},
-    trace_origin::TraceOrigin,
-};
+use protocol::{FullyQualifiedName, TransactionId, call::TraceOrigin};
+use whisp_invoke::telemetry::tracer::{RequestSpan, Tracer};
 
 pub(crate) const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
@@ -54,10 +50,9 @@ pub(crate) fn name_app(tracer: Option<&Tracer>, request: &HttpRequest, app: &Ful
 }
 
 impl TracedRequest<'_> {
-    /// `id` with what the work of this request inherits from its span.
-    pub fn transaction(&self, id: &TransactionId) -> TransactionId {
-        let lineage = Lineage::decode(&id.0).with_trace(self.span.context).with_origin(self.span.origin.clone());
-        TransactionId(lineage.encode().into())
+    /// What the work of this request inherits from its span.
+    pub fn context(&self) -> (TraceContext, TraceOrigin) {
+        (self.span.context, self.span.origin.clone())
     }
 
     pub fn set_status(&mut self, status: u16) {

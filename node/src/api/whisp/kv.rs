@@ -16,11 +16,11 @@ use actix_web::{
 };
 use protocol::{
     ByteSize, ErrorCode, TransactionId,
+    call::Lineage,
     kv::{Applied, Change, Condition, Effect, MAX_VALUE_BYTES, NEVER_MS},
     level::FeatureLevel,
 };
 use serde_json::json;
-use whisp_invoke::lineage::Lineage;
 use whisp_public_api::bodies::state::{AppliedBatch, StateKeyPage};
 use whisp_public_api::routes::{PathArguments, RouteTable, StateRoute};
 use whisp_state::{Kv, KvError};
@@ -63,7 +63,7 @@ pub(crate) async fn answer(
     if let ["from", id, rest @ ..] = path {
         (container, path) = (container.or(call.state.services.grants.find(id)), rest);
     }
-    let depth = container.map_or(0, |container| container.depth()).max(Lineage::decode(&transaction.0).watch_depth());
+    let depth = container.map_or(0, |container| container.depth()).max(Lineage::new(transaction.clone()).watch_depth());
     match path {
         ["containers", namespace, rest @ ..] if !namespace.is_empty() => {
             route(&call, namespace, rest, depth, body).await

@@ -170,7 +170,9 @@ impl<'a> MapCall<'a> {
             return Ok(());
         }
         match state.groups.map_caller(self.namespace, id).await? {
-            Some(creator) if creator != caller.uuid => Err(ApiError::new(ErrorCode::Forbidden, NOT_THE_CREATOR)),
+            Some(creator) if creator.key_uuid() != Some(&caller.uuid) => {
+                Err(ApiError::new(ErrorCode::Forbidden, NOT_THE_CREATOR))
+            }
             _ => Ok(()),
         }
     }
@@ -191,18 +193,13 @@ impl<'a> MapCall<'a> {
             invoke::check_runnable(call, &action).await?;
         }
         // Only a call that waits inherits its caller's chain.
-        let transaction_id = ordered_calls::with_call_chain(
-            invoker,
-            call.request(),
-            &call.transaction,
-            call.received_ms,
-            Some(Duration::ZERO),
-        )
-        .await?;
+        let lineage =
+            ordered_calls::lineage(invoker, call.request(), &call.transaction, call.received_ms, Some(Duration::ZERO))
+                .await?;
         let requester = Requester {
             identity: call.caller.clone(),
             role: call.access.role,
-            transaction_id,
+            lineage,
             extra_logging: call.extra_logging,
         };
         if requester.map_depth() >= MAX_DEPTH {

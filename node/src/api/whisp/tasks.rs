@@ -71,7 +71,7 @@ pub async fn submit(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
     let id = ActivationId::new(clock::unix_ms());
     invoker.audit_task(id, &name, &spec.command).await?;
     let key = keyed.as_ref().map(KeyedRequest::claim);
-    let outcome = invoker.submit_task(&call.caller, &action, id, spec, key).await.map(|()| id);
+    let outcome = invoker.submit_task(&(&*call.caller).into(), &action, id, spec, key).await.map(|()| id);
     let Some(keyed) = keyed else { return Ok(accepted(outcome?)) };
     let bound = keyed.accepted(outcome)?;
     Ok(bound.mark(accepted(bound.id)))

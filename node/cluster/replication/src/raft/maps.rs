@@ -1,7 +1,8 @@
-//! Reads of a namespace's maps at its shard's leader. They fail below feature level 5, and have fewer details below level 6.
+//! Reads of a namespace's maps at its shard's leader.
 
 use protocol::{
     ActivationId, EntityName, SessionId, ShardId,
+    call::Principal,
     map::{
         Map, MapUsage, SharedParameters,
         query::{MapAnswer, MapQuery, MapReport, OutcomePage, PageQuery, UnfinishedItem},
@@ -53,8 +54,7 @@ impl Groups {
         before: Option<ActivationId>,
         limit: u32,
     ) -> Result<Vec<MapReport>, ProposeError> {
-        let query = MapQuery::Reports { before, limit };
-        match self.query_maps(namespace, query).await? {
+        match self.query_maps(namespace, MapQuery::Reports { before, limit }).await? {
             MapAnswer::Reports(reports) => Ok(reports),
             _ => Err(unexpected()),
         }
@@ -84,10 +84,14 @@ impl Groups {
         }
     }
 
-    /// The uuid of the key that the map runs for. `None` if there is no such map.
-    pub async fn map_caller(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<String>, ProposeError> {
+    /// On whose behalf the map runs. `None` if there is no such map.
+    pub async fn map_caller(
+        &self,
+        namespace: &EntityName,
+        id: ActivationId,
+    ) -> Result<Option<Principal>, ProposeError> {
         match self.query_maps(namespace, MapQuery::Caller(id)).await? {
-            MapAnswer::Caller(uuid) => Ok(uuid),
+            MapAnswer::Caller(principal) => Ok(principal),
             _ => Err(unexpected()),
         }
     }

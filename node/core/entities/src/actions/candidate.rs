@@ -1,6 +1,6 @@
 //! Resolves the version that a `PUT` would store, so that a container can load it first. Nothing is written.
 
-use protocol::{FullyQualifiedName, entity::Parameters, envelope::UNRESOLVED};
+use protocol::{FullyQualifiedName, Revision, entity::Parameters};
 use whisp_base::task::boxed;
 
 use super::{
@@ -61,7 +61,7 @@ impl Candidate {
                 PlannedCode::Inline(code) | PlannedCode::New(_, code) => Some(code),
                 PlannedCode::None | PlannedCode::Stored(_) => None,
             };
-            let mut resolved = ResolvedAction::new(action, UNRESOLVED, code, inherited.as_ref(), None);
+            let mut resolved = ResolvedAction::new(action, Revision::default(), code, inherited.as_ref(), None);
             resolved.unstored_layer = parts.layer;
             resolved.bind_state(None);
             entities.bind_secrets(&mut resolved, &mut Vec::new())?;

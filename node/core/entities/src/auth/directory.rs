@@ -8,8 +8,10 @@ use std::{
 
 use parking_lot::RwLock;
 use protocol::{
-    EntityName, codec,
-    command::{AcceptedWork, MetaKey},
+    EntityName,
+    call::{ActionCall, Principal},
+    codec,
+    command::MetaKey,
     document::Table,
     identity::{Identity, Subject, UserDeletion},
 };
@@ -17,7 +19,7 @@ use raft_store::{MetaChange, MetaReader, StoreError};
 use whisp_base::clock;
 
 use super::{
-    Principal, Role, Standing,
+    Role, Standing,
     generations::GenerationIndex,
     role_keys::index::{Index, NamedKey},
 };
@@ -156,14 +158,14 @@ impl Directory {
     }
 
     /// `None` if the caller of `work` has the namespace under another key than the one that it used.
-    pub(super) fn standing(&self, work: &AcceptedWork) -> Result<Option<Standing>, DirectoryError> {
+    pub(super) fn standing(&self, work: &ActionCall) -> Result<Option<Standing>, DirectoryError> {
         let state = self.state.read();
         if state.unusable {
             return Err(DirectoryError);
         }
-        Ok(match Principal::of(&work.key_uuid) {
-            Principal::Key => state.standing_of_key(work),
-            Principal::Namespace { generation } if generation < state.generation(&work.namespace) => {
+        Ok(match &work.principal {
+            Principal::Key(uuid) => state.standing_of_key(work, uuid),
+            Principal::Namespace { generation } if *generation < state.generation(&work.namespace) => {
                 Some(Standing::Deleted)
             }
             Principal::Namespace { .. } if state.owners.contains_key(&work.namespace) => Some(Standing::Active),
@@ -236,10 +238,10 @@ impl State {
         Some(Credential { identity, mac: key.stored.mac, kind })
     }
 
-    fn standing_of_key(&self, work: &AcceptedWork) -> Option<Standing> {
+    fn standing_of_key(&self, work: &ActionCall, uuid: &str) -> Option<Standing> {
         let subject = work.subject.as_str();
         let has_namespace = || self.owners.get(&work.namespace).is_some_and(|users| users.contains_key(subject));
-        match self.credential(&work.key_uuid).map(|credential| credential.kind) {
+        match self.credential(uuid).map(|credential| credential.kind) {
             Some(Kind::Named { key, .. }) if key.stored.person.is_some() => Some(Standing::Active),
             _ if self.blocked.contains(subject) => Some(Standing::Blocked),
             Some(_) => Some(Standing::Active),

@@ -38,7 +38,7 @@ pub use self::{
     generations::{Generation, Generations},
     holder::KeyHolder,
     limit_review::LimitReview,
-    principal::{FeedAccess, Principal},
+    principal::FeedAccess,
     role::{Access, Caller, Role},
     role_keys::{CreatedKey, KeyError, KeyInfo, NewKey, Person, RoleKeys},
     standing::Standing,

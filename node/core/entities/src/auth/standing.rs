@@ -1,6 +1,6 @@
 //! Whether the caller of some work may still run it.
 
-use protocol::{codec, command::AcceptedWork, document::Document, identity::UserDeletion};
+use protocol::{call::ActionCall, codec, document::Document, identity::UserDeletion};
 use whisp_base::task;
 
 use super::Authenticator;
@@ -22,7 +22,7 @@ impl Authenticator {
     ///
     /// # Errors
     /// If the users cannot be read.
-    pub async fn standing(&self, work: &AcceptedWork, invoked_ms: u64) -> Result<Standing, EntityError> {
+    pub async fn standing(&self, work: &ActionCall, invoked_ms: u64) -> Result<Standing, EntityError> {
         let (directory, internal) = (self.directory(), |cause: String| EntityError::Internal(cause));
         if let Some(standing) = directory.standing(work).map_err(|error| internal(error.to_string()))? {
             return Ok(standing);

@@ -396,16 +396,16 @@ async fn work_outlives_a_new_key_but_not_the_deletion_of_its_user() {
         fixture.authenticator.owner(&EntityName::new("alice").unwrap()).unwrap().unwrap().uuid.clone()
     };
     let standing = async |fixture: &Fixture, key_uuid: &str, invoked_ms: u64| {
-        let work = protocol::command::AcceptedWork {
+        let work = protocol::call::ActionCall {
             activation_id: protocol::ActivationId::new(invoked_ms),
             action: protocol::FullyQualifiedName::parse("alice/a").unwrap(),
             binding: None,
-            revision: protocol::Revision(1),
+            version: protocol::call::Version::Unresolved,
             subject: "alice".into(),
             namespace: EntityName::new("alice").unwrap(),
-            key_uuid: key_uuid.into(),
-            transaction_id: String::new(),
-            arguments: String::new(),
+            principal: protocol::call::Principal::Key(key_uuid.into()),
+            lineage: "".into(),
+            arguments: "".into(),
             init_env: Vec::new(),
             cause: None,
             received_ms: invoked_ms,

@@ -10,12 +10,13 @@ use std::{
 
 use protocol::{
     EntityName, RawJson,
+    call::{Arguments, Setter},
     entity::{Exec, Parameter},
     json::{Members, compact},
 };
 
 use super::is_credential;
-use crate::{arguments::environment_text, encryption::Keyring, own_arguments::Setter, resolved::ResolvedAction};
+use crate::{arguments::environment_text, encryption::Keyring, resolved::ResolvedAction};
 
 /// The credentials of a resolved action.
 #[derive(Clone, Default)]
@@ -52,7 +53,7 @@ pub struct MergedCall<'a> {
     pub action: &'a ResolvedAction,
     /// The invoking namespace.
     pub namespace: &'a EntityName,
-    pub arguments: &'a str,
+    pub arguments: &'a Arguments,
     pub variables: &'a [(String, String)],
 }
 
@@ -142,8 +143,7 @@ impl MergedCall<'_> {
         }
         let is_provided = |name: &str| !sharing.binding_keys.contains(name) || sharing.replaced.contains_key(name);
         // The binding may have changed since the merge, and so no longer show what it has set.
-        let of_binding =
-            Given::all(&members).filter(|it| Setter::of(self.arguments, it.value) == Setter::ForeignBinding);
+        let of_binding = Given::all(&members).filter(|it| self.arguments.setter_of(it.value) == Setter::ForeignBinding);
         match given.into_iter().chain(of_binding).find(|given| is_provided(given.name) && self.overrides(given)) {
             Some(given) => Err(given.refusal(credential)),
             None => Ok(()),
@@ -171,12 +171,12 @@ impl MergedCall<'_> {
         self.action.action.path.namespace != *self.namespace
     }
 
-    /// The arguments may have been merged with earlier parameters, so only their marks tell which ones are the caller's.
+    /// The arguments may have been merged with earlier parameters, so only their setters tell which ones are the caller's.
     /// Release 0.7 marks only those that equal a parameter.
     fn given<'m>(&'m self, members: &'m Members<'_>) -> Vec<Given<'m>> {
         let action = self.action;
         let is_own = |given: &Given<'_>| {
-            Setter::of(self.arguments, given.value).is_caller()
+            self.arguments.setter_of(given.value).is_caller()
                 || action.parameter(given.name).is_none()
                 || action.guard.is_empty() && !action.is_default(given.name, given.value)
         };
@@ -191,7 +191,7 @@ impl MergedCall<'_> {
         let Some(parameter) = self.action.parameter(given.name).filter(|it| !it.value.is_null()) else { return false };
         let is_repeat = || {
             guard.decrypted.get(given.name).unwrap_or(&parameter.value).as_str() == compact(given.value)
-                || Setter::of(self.arguments, given.value) == Setter::RepeatingCaller
+                || self.arguments.setter_of(given.value) == Setter::RepeatingCaller
         };
         given.is_variable || guard.protects(given.name) || !is_repeat()
     }

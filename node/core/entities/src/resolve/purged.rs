@@ -96,7 +96,7 @@ impl PurgedNamespaces<'_> {
         code: Option<Bytes>,
         written_at: Revision,
     ) -> Result<Vec<String>, EntityError> {
-        let (user, written_at) = (self.user.clone(), written_at.unpinned());
+        let user = self.user.clone();
         let search = move |entities: &Entities| {
             let markers = entities.0.groups.documents::<PurgeMarker>("");
             let mut markers = markers.map_err(|error| EntityError::Unavailable(error.to_string()))?;

@@ -44,7 +44,7 @@ impl Reference<'_> {
 
     /// `purged_at` is that of the name's namespace.
     pub(crate) fn check_against(self, purged_at: Option<Revision>) -> Result<(), EntityError> {
-        if self.is_own() || purged_at.is_none_or(|purged_at| purged_at < self.written_at.unpinned()) {
+        if self.is_own() || purged_at.is_none_or(|purged_at| purged_at < self.written_at) {
             return Ok(());
         }
         let text = format!(

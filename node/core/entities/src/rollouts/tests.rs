@@ -242,5 +242,5 @@ async fn an_incarnation_lasts_through_every_change_but_a_deletion() {
     assert_eq!(incarnation().await, Incarnation::Deleted);
     app.put("three", Delivery::Direct).await.unwrap();
     let (successor, own) = (incarnation().await, app.serving().await.revision);
-    assert_eq!([last, last.pinned(), own].map(|revision| successor.includes(revision)), [false, false, true]);
+    assert_eq!([last, own].map(|revision| successor.includes(revision)), [false, true]);
 }

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, EntityName, ErrorCode, FullyQualifiedName, RawJson, Revision,
-    command::{AcceptedWork, MetaKey},
+    call::{ActionCall, Version},
+    command::MetaKey,
     entity::{Parameter, history::VersionId},
-    envelope::UNRESOLVED,
 };
 use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
@@ -118,7 +118,7 @@ impl ResolvedAction {
     /// or lack a check, so only a history that somebody has asked for offers such a key versions that are out of service.
     pub fn offers_to_every_role(&self, pinned: &Self, entities: &Entities) -> bool {
         let mut in_service = self.stable_version().map(Arc::as_ref).into_iter().chain([self]);
-        in_service.any(|version| version.revision == pinned.revision.unpinned())
+        in_service.any(|version| version.revision == pinned.revision)
             || matches!(Retention::of(entities, &self.action), Retention::Requested(_))
     }
 
@@ -141,7 +141,7 @@ impl ResolvedAction {
             Role::Current => None,
             Role::Candidate(_) => Some(Parameter::new(CANARY_ANNOTATION, RawJson::string("candidate"))),
             Role::Stable => Some(Parameter::new(CANARY_ANNOTATION, RawJson::string("stable"))),
-            Role::Pinned => Some(Parameter::new(PINNED_ANNOTATION, self.revision.unpinned().0)),
+            Role::Pinned => Some(Parameter::new(PINNED_ANNOTATION, self.revision.0)),
         }
     }
 
@@ -170,17 +170,18 @@ impl Entities {
     }
 
     /// The version that `work` runs now; `None` if it or the action was deleted, or the caller has lost access.
-    pub async fn action_for(&self, work: &AcceptedWork) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+    pub async fn action_for(&self, work: &ActionCall) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
         let (caller, binding) = (&work.namespace, work.binding.as_ref());
-        if work.revision.is_pinned() {
-            return Box::pin(self.pinned_action(caller, &work.action, binding, work.revision.unpinned())).await;
+        if let Version::Pinned(revision) = work.version {
+            return Box::pin(self.pinned_action(caller, &work.action, binding, revision)).await;
         }
         let action = self.action_at(caller, &work.action, binding, None).await?;
         // The flow of an unresolved step checks its name.
+        let routed = work.version.revision();
         let is_meant = |action: &Arc<ResolvedAction>| {
-            work.revision == UNRESOLVED || action.check_reference(caller, &work.action, work.revision).is_ok()
+            routed.is_none_or(|revision| action.check_reference(caller, &work.action, revision).is_ok())
         };
-        Ok(action.filter(is_meant).map(|action| action.or_stable(|action| action.revision == work.revision)))
+        Ok(action.filter(is_meant).map(|action| action.or_stable(|action| Some(action.revision) == routed)))
     }
 
     /// Exactly `revision` of the action `provider`. Another namespace gets it only while it is in service.
@@ -200,7 +201,7 @@ impl Entities {
             return Ok(None);
         }
         // The pin must reach a peer that runs the work.
-        Ok(Some(Arc::new(ResolvedAction { revision: revision.pinned(), ..Arc::unwrap_or_clone(action) })))
+        Ok(Some(Arc::new(ResolvedAction { is_pinned: true, ..Arc::unwrap_or_clone(action) })))
     }
 
     /// The conductor `name` for the next step of the composition with this `record`. A conductor's state suits only
@@ -283,19 +284,23 @@ fn read_log(source: &impl Source, app: &FullyQualifiedName) -> Result<RolloutLog
 
 fn read_pinned(entities: &Entities, location: &Location, selector: Selector) -> Result<ResolvedAction, EntityError> {
     let source = &entities.0.meta;
+    let pinned = |action, revision, code| ResolvedAction {
+        is_pinned: true,
+        ..location.resolved(action, revision, code, Role::Pinned)
+    };
     let listed = consistently(source, &location.home, |edit| {
         let (revision, action, code) = stored_action(source, &location.home)?;
         let current = VersionId { revision, version: action.version };
         let found = selector.find(edit.history.versions.into_iter().chain([current]));
         let id = found.map_err(|error| with_history_hint(error, Retention::of(entities, &action).count()))?;
         let (action, code) = if id == current { (action, code) } else { archived(source, &location.home, id)? };
-        Ok(location.resolved(action, id.revision.pinned(), code, Role::Pinned))
+        Ok(pinned(action, id.revision, code))
     });
     // The history comes first, because an update encrypts only that copy with the current key.
     if let (Err(EntityError::Refused(ErrorCode::NotFound, _)), Selector::Revision(revision)) = (&listed, selector)
         && let Some((action, code)) = holds::find(source, &location.home, revision)?
     {
-        return Ok(location.resolved(action, revision.pinned(), code, Role::Pinned));
+        return Ok(pinned(action, revision, code));
     }
     listed
 }

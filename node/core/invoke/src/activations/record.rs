@@ -7,15 +7,12 @@ use std::sync::Arc;
 use protocol::{
     Activation, RawJson,
     activation::Response,
-    command::AcceptedWork,
+    call::ActionCall,
     entity::{Parameter, Parameters, SemVer},
 };
 use whisp_entities::resolved::{ResolvedAction, filter_name};
 
-use crate::{
-    lineage::Lineage,
-    web::{self, HttpOutcome, Rules},
-};
+use crate::web::{self, HttpOutcome, Rules};
 
 /// Room for the annotations of a warm call, including those that are added later.
 const USUAL_ANNOTATIONS: usize = 8;
@@ -41,7 +38,7 @@ impl Times {
 }
 
 /// The record of `work`, which ran `action` and answered `response`. Its logs come later.
-pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, times: &Times) -> Activation {
+pub fn record(work: &ActionCall, action: &ResolvedAction, response: Response, times: &Times) -> Activation {
     let (stored, recorded) = (&action.action, &action.recorded);
     let mut annotations = Vec::with_capacity(USUAL_ANNOTATIONS);
     annotations.extend([
@@ -81,7 +78,7 @@ pub fn record(work: &AcceptedWork, action: &ResolvedAction, response: Response, 
 }
 
 /// The record for `work` whose action was deleted, is unreadable or may not run. `version` is the action's, if known.
-pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response, now_ms: u64) -> Activation {
+pub fn fallback(work: &ActionCall, version: Option<SemVer>, response: Response, now_ms: u64) -> Activation {
     let mut annotations = vec![
         Parameter::new("path", RawJson::string(&work.action.to_string())),
         Parameter::new("kind", RawJson::string("unknown")),
@@ -109,14 +106,14 @@ pub fn fallback(work: &AcceptedWork, version: Option<SemVer>, response: Response
 }
 
 /// The `causedBy` annotation, if `work` has a parent activation or a map.
-pub(crate) fn caused_by(work: &AcceptedWork) -> Option<Parameter> {
+pub(crate) fn caused_by(work: &ActionCall) -> Option<Parameter> {
     let kind = if protocol::map::is_map(work.cause?) { "map" } else { "sequence" };
     Some(Parameter::new("causedBy", RawJson::string(kind)))
 }
 
 /// Adds what the visitor got, if `work` is a web call that outlasted the visitor's wait in a queue.
-fn with_late_response(mut record: Activation, work: &AcceptedWork, rules: impl FnOnce() -> Rules) -> Activation {
-    if Lineage::is_accepted_web_call(work) {
+fn with_late_response(mut record: Activation, work: &ActionCall, rules: impl FnOnce() -> Rules) -> Activation {
+    if work.is_accepted_web_call() {
         HttpOutcome::accepted(rules()).annotate(&mut record);
         web::note_request(&mut record, work);
     }
@@ -136,17 +133,17 @@ mod tests {
         FullyQualifiedName::parse(text).expect("a name")
     }
 
-    fn work(cause: Option<ActivationId>) -> AcceptedWork {
-        AcceptedWork {
+    fn work(cause: Option<ActivationId>) -> ActionCall {
+        ActionCall {
             activation_id: ActivationId::new(1_700_000_000_000),
             action: name("prov/pkg/act"),
             binding: Some(name("me/bound")),
-            revision: Revision(3),
+            version: protocol::call::Version::Routed(Revision(3)),
             subject: "me".to_owned(),
             namespace: EntityName::new("me").expect("a name"),
-            key_uuid: String::new(),
-            transaction_id: String::new(),
-            arguments: "{}".to_owned(),
+            principal: protocol::call::Principal::Key(String::new()),
+            lineage: "".into(),
+            arguments: "{}".into(),
             init_env: Vec::new(),
             cause,
             received_ms: 1_700_000_000_000,

@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use protocol::EntityName;
-use protocol::{NodeId, app::Form, command::AcceptedWork, messages};
+use protocol::{NodeId, app::Form, call::ActionCall, messages};
 use tokio_util::sync::CancellationToken;
 use whisp_admin_api::Audience;
 use whisp_base::task::boxed;
@@ -88,7 +88,7 @@ impl Target {
             namespace: self.owner.namespace.clone(),
             generation: self.generation,
             action: self.action.action.fqn(),
-            revision: self.action.revision.unpinned(),
+            revision: self.action.revision,
             environment: api_key::pool_environment(&self.action, &self.init_env),
             workload: Workload::Server,
         }
@@ -222,9 +222,9 @@ impl Apps {
 
     /// The version that now serves the request for which `work` stands, if this node can run it. The request was
     /// written for an app of this `form`.
-    pub(super) async fn current_target(&self, work: &AcceptedWork, form: Form) -> Option<Target> {
+    pub(super) async fn current_target(&self, work: &ActionCall, form: Form) -> Option<Target> {
         let action = self.0.context.entities.action_for(work).await.ok()??;
-        let may_serve = work.revision.is_pinned() || !action.is_in_rollout();
+        let may_serve = work.version.is_pinned() || !action.is_in_rollout();
         let target = self.target_of(action).ok()?;
         (may_serve && target.app.form == form && self.0.scheduler.forwarder.runs_here(&target.action)).then_some(target)
     }
@@ -350,13 +350,13 @@ impl Apps {
 struct AppRequest<'a> {
     apps: &'a Apps,
     target: &'a Target,
-    work: AcceptedWork,
+    work: ActionCall,
     deadline: Instant,
 }
 
 #[boxed]
 impl Forwardable<Result<Tunnel, Failure>> for AppRequest<'_> {
-    fn work(&self) -> &AcceptedWork {
+    fn work(&self) -> &ActionCall {
         &self.work
     }
 

@@ -15,8 +15,8 @@ use protocol::{
     ActivationStatus, RawJson,
     activation::Response,
     app::Form,
+    call::ActionCall,
     call_stats::{APP_REQUEST, HTTP_STATUS},
-    command::AcceptedWork,
     request_id,
     usage::{BILLING_UNIT_MS, DAY_MS, Totals, UsageKey},
 };
@@ -226,7 +226,7 @@ impl Apps {
             init_ms: served.start_time.map(|time| time.as_millis() as u64),
             timed_out: served.failure.is_some_and(|failure| failure.kind == FailureKind::TimedOut),
         };
-        let work = AcceptedWork { transaction_id: served.transaction_id.to_owned(), ..target.work() };
+        let work = ActionCall { lineage: served.transaction_id.into(), ..target.work() };
         let mut record = record(&work, &target.action, response, &times);
         record.annotations.set(APP_REQUEST, request);
         record.annotations.set(HTTP_STATUS, u64::from(served.status));

@@ -53,7 +53,7 @@ impl PeerCall for Trial {
 
 impl AppVersion {
     fn of(action: &ResolvedAction) -> Self {
-        Self { app: action.action.fqn(), revision: action.revision.unpinned() }
+        Self { app: action.action.fqn(), revision: action.revision }
     }
 }
 

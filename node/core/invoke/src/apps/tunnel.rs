@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use protocol::{
     NodeId,
     app::Form,
-    command::AcceptedWork,
+    call::ActionCall,
     peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -55,7 +55,7 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Serialize, Deserialize)]
 struct Open {
     id: u64,
-    work: AcceptedWork,
+    work: ActionCall,
     form: Form,
     /// The index of `meta` that the peer must have applied.
     applied: u64,
@@ -189,7 +189,7 @@ impl Apps {
         // Exists before the call, so that the peer's end is closed even if this future is dropped.
         let mut tunnel = self.0.tunnels.start_client_end(link, &self.0.context.background);
         // A revision is readable shortly before its index counts as applied.
-        let applied = groups.store().meta().applied().max(target.action.revision.unpinned().0);
+        let applied = groups.store().meta().applied().max(target.action.revision.0);
         let wait = deadline.saturating_duration_since(Instant::now());
         let open = Open {
             id: tunnel.link.id,

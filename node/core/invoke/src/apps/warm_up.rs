@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::{
     app::Form,
-    command::AcceptedWork,
+    call::ActionCall,
     peer::{Call, PeerCall},
 };
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// Answered once the peer has started its share.
 #[derive(Debug, Serialize, Deserialize)]
 struct WarmCandidate {
-    work: AcceptedWork,
+    work: ActionCall,
     form: Form,
 }
 

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Instant};
 
 use protocol::{
     ActivationId, EntityName, SessionId,
-    command::{Accept, AcceptedWork, ShardOp, ShardReply},
+    call::ActionCall,
+    command::{Accept, ShardOp, ShardReply},
     idempotency::{KeyClaim, Keyed},
     ordering,
     retry::{DeadLetterSize, RetryTerms},
@@ -232,7 +233,7 @@ impl Backlog {
     /// Proposes `op` to the shard of `work` in the current session, retrying in the next if that one was fenced.
     pub async fn propose_in_session(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         op: impl Fn(SessionId) -> ShardOp,
     ) -> Result<Proposed, ProposeError> {
         let (groups, deadline) = (&self.context.groups, Instant::now() + PROPOSE_TIMEOUT);

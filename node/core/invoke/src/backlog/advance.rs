@@ -9,8 +9,9 @@ use std::sync::Arc;
 use protocol::{
     Activation, ActivationId, ActivationStatus, SessionId,
     activation::Response,
+    call::ActionCall,
     codec,
-    command::{AcceptedWork, Finish, ShardOp, ShardReply},
+    command::{Finish, ShardOp, ShardReply},
     flow::Flow,
     idempotency::KeyClaim,
     map::map_of,
@@ -31,13 +32,12 @@ use crate::{
     InvocationError, Invoked,
     flow::{self, Mode, NextStep, OutsideNames, Transition},
     job::{Job, failure},
-    lineage::Lineage,
     start::Visibility,
 };
 
 /// The unfinished work that an [`Advance`] ends.
 struct Current<'a> {
-    work: &'a AcceptedWork,
+    work: &'a ActionCall,
     /// Its record, unless the work is replaced without running.
     step: Option<Finish>,
     is_retryable: bool,
@@ -51,7 +51,7 @@ impl Backlog {
     /// Accepts a call of the flow `action`, and binds `key` to it. Not cancel safe, like [`Self::accept`].
     pub async fn accept_flow(
         self: Arc<Self>,
-        work: AcceptedWork,
+        work: ActionCall,
         action: Arc<ResolvedAction>,
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
@@ -73,7 +73,7 @@ impl Backlog {
     /// The flow `work` has failed before its first step. A 202 still promises a record.
     async fn record_failed_flow(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         finished: &[Activation],
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
@@ -103,8 +103,7 @@ impl Backlog {
         let (entities, work) = (&self.context.entities, &job.work);
         let (transition, blocking) = match &job.flow {
             None => {
-                let of_fire =
-                    |parameters| OutsideNames::of_fired_flow(&work.arguments, parameters, Lineage::sender(work));
+                let of_fire = |parameters| OutsideNames::of_fired_flow(&work.arguments, parameters, work.sender());
                 let outside = job.trigger_parameters.as_ref().map(of_fire).unwrap_or_default();
                 (flow::begin(entities, work, action, outside, Mode::Accepted(policy)).await, false)
             }
@@ -118,7 +117,7 @@ impl Backlog {
     /// Continues the flow of a blocking call that has timed out. `work` is the step that was running then.
     pub async fn finish_detached_step(
         self: &Arc<Self>,
-        work: &AcceptedWork,
+        work: &ActionCall,
         flow: Arc<Flow>,
         record: Arc<Activation>,
         store: bool,
@@ -131,7 +130,7 @@ impl Backlog {
     /// Commits `record`, with which the step `work` has ended, and continues `flow`.
     pub(super) async fn finish_step(
         self: &Arc<Self>,
-        work: &AcceptedWork,
+        work: &ActionCall,
         flow: Arc<Flow>,
         record: Arc<Activation>,
         store: bool,

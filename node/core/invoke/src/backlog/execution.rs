@@ -15,7 +15,6 @@ use super::{
 };
 use crate::{
     job::{Job, transaction},
-    lineage::Lineage,
     run::{self, Ending, Recipient, Used, error_secrets},
     start::{Rejection, Visibility},
     tasks,
@@ -183,5 +182,5 @@ impl Backlog {
 }
 
 pub(super) fn holds_key(job: &Job) -> bool {
-    Lineage::of(&job.work).chain.holds_key
+    job.work.lineage.chain.holds_key
 }

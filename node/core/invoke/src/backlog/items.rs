@@ -8,7 +8,7 @@ use std::{
 
 use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson,
-    command::AcceptedWork,
+    call::ActionCall,
     error_cause,
     flow::{Awaiting, Flow, Progress},
     incident::{error_text, shorten},
@@ -158,7 +158,7 @@ fn is_conducted(flow: &Flow) -> bool {
 }
 
 /// [`Context::stores`] for an item or one of its steps. Its map has the result, so only a failure needs a record.
-pub(super) fn stores(context: &Context, work: &AcceptedWork, record: &Activation) -> bool {
+pub(super) fn stores(context: &Context, work: &ActionCall, record: &Activation) -> bool {
     let status = record.response.status;
     let is_of_interest = (status != ActivationStatus::Success || work.extra_logging) && !record.response.is_cancelled();
     let stores = is_of_interest && context.wants_record(context.config.store_accepted, work, status);

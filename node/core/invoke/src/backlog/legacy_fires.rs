@@ -2,20 +2,20 @@
 
 use protocol::{
     RawJson,
-    command::AcceptedWork,
+    call::{ActionCall, Sender},
     json::{Members, ObjectWriter},
 };
 use whisp_entities::arguments::overlay;
 
-use crate::{call_chain::Sender, job::HEADERS, lineage::Lineage};
+use crate::job::HEADERS;
 
 const KEY_HEADER: &str = "authorization";
 
 /// Gives the activation of a rule its sender, and removes the key from its arguments. Later fires stay as they are.
 ///
 /// A webhook never passed on a key, and its event has members only if it has a `content-type`. Other feeds had no headers.
-pub(super) fn upgrade(work: &mut AcceptedWork) {
-    if Lineage::of(work).chain.sender.is_some() {
+pub(super) fn upgrade(work: &mut ActionCall) {
+    if work.lineage.chain.sender.is_some() {
         return;
     }
     let Ok(input) = Members::parse(&work.arguments) else { return };
@@ -25,10 +25,10 @@ pub(super) fn upgrade(work: &mut AcceptedWork) {
         headers.iter().filter(|(name, _)| *name != KEY_HEADER).for_each(|(name, value)| kept.raw(name, value.get()));
         let replacement = RawJson::object([(HEADERS, &kept.into_json())]);
         if let Ok(arguments) = overlay(&input.to_json(&work.arguments), &replacement) {
-            work.arguments = arguments.as_str().to_owned();
+            work.arguments = (&arguments).into();
         }
     } else if !headers.is_empty() {
-        Lineage::update(work, |lineage| lineage.chain.sender = Some(Sender::Outsider));
+        work.lineage.chain.sender = Some(Sender::Outsider);
     }
 }
 
@@ -39,16 +39,17 @@ mod tests {
 
     #[test]
     fn the_headers_tell_the_sender_and_lose_the_key() {
-        for (id, headers, kept, sender) in [
-            ("t", r#"{"host":"a","authorization":"Basic a"}"#, r#"{"host":"a"}"#, Sender::Member),
-            ("t", r#"{"content-type":"a"}"#, r#"{"content-type":"a"}"#, Sender::Outsider),
-            ("t", "{}", "{}", Sender::Member),
-            ("t~whisp~member", r#"{"host":"a"}"#, r#"{"host":"a"}"#, Sender::Member),
+        for (stored, headers, kept, sender) in [
+            (None, r#"{"host":"a","authorization":"Basic a"}"#, r#"{"host":"a"}"#, Sender::Member),
+            (None, r#"{"content-type":"a"}"#, r#"{"content-type":"a"}"#, Sender::Outsider),
+            (None, "{}", "{}", Sender::Member),
+            (Some(Sender::Member), r#"{"host":"a"}"#, r#"{"host":"a"}"#, Sender::Member),
         ] {
             let input = |headers| format!(r#"{{"a":1,"__ow_headers":{headers}}}"#);
-            let mut work = AcceptedWork { transaction_id: id.into(), arguments: input(headers), ..fixtures::work() };
+            let mut work = ActionCall { arguments: input(headers).into(), ..fixtures::work() };
+            work.lineage.chain.sender = stored;
             upgrade(&mut work);
-            assert_eq!((Lineage::sender(&work), work.arguments), (sender, input(kept)));
+            assert_eq!((work.sender(), work.arguments), (sender, input(kept).into()));
         }
     }
 }

@@ -10,8 +10,8 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, RawJson,
     activation::Response,
     annotations,
+    call::ActionCall,
     codec::{self, DecodeError},
-    command::AcceptedWork,
     envelope::{Envelope, Guarded, Input, Work},
     flow::Flow,
     map::{ItemTerms, SharedParameters},
@@ -37,7 +37,6 @@ use crate::{
         Job, failure, members_with_headers,
         unmerged::{Origin, Unmerged},
     },
-    lineage::Lineage,
     start::Rejection,
 };
 
@@ -118,7 +117,7 @@ impl Backlog {
     /// request headers, and values that override init parameters.
     fn guard(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: Option<&ResolvedAction>,
         arguments: &str,
         is_of_flow: bool,
@@ -191,9 +190,9 @@ impl Backlog {
         job.unmerged = origin.map(Unmerged::new);
         become_attempt(&mut job, waiting.id);
         if ordering.is_some() {
-            Lineage::update(&mut job.work, |lineage| lineage.chain.holds_key = true);
+            job.work.lineage.chain.holds_key = true;
         }
-        let Some(input) = input else {
+        let Some((arguments, init_env)) = input else {
             tracing::error!(
                 activation_id = %waiting.id,
                 "failed to decrypt the input of an accepted activation"
@@ -202,7 +201,7 @@ impl Backlog {
             let rejection = record::fallback(&job.work, None, response, clock::unix_ms()).into();
             return Some(Loaded { job, policy, rejection: Some(rejection) });
         };
-        (job.work.arguments, job.work.init_env) = input;
+        (job.work.arguments, job.work.init_env) = (arguments.into(), init_env);
         if job.trigger_parameters.is_some() {
             legacy_fires::upgrade(&mut job.work);
         }
@@ -233,7 +232,7 @@ impl Backlog {
     }
 
     /// Those of the map that `work` has the ID of. `None` if its run is over, and `Some(None)` if they cannot be decrypted.
-    async fn parameters_of(&self, work: &AcceptedWork, terms: ItemTerms) -> Option<Option<RawJson>> {
+    async fn parameters_of(&self, work: &ActionCall, terms: ItemTerms) -> Option<Option<RawJson>> {
         let map = work.activation_id;
         let read = || async {
             let stored = self.context.groups.map_parameters(&work.namespace, map, terms.run).await?;
@@ -291,7 +290,7 @@ pub(super) fn step(work: NewWork, flow: &Flow) -> Step {
 }
 
 /// The record of `work` if its node is lost, for a start at `start_ms`. `apply` fills in the response.
-pub(crate) fn record_if_lost(work: &AcceptedWork, action: Option<&ResolvedAction>, start_ms: u64) -> Activation {
+pub(crate) fn record_if_lost(work: &ActionCall, action: Option<&ResolvedAction>, start_ms: u64) -> Activation {
     let response = Response { status: ActivationStatus::WhiskError, result: None, size: None };
     match action {
         Some(action) => record::record(work, action, response, &Times::never_ran(work.received_ms, start_ms)),
@@ -310,7 +309,7 @@ fn become_attempt(job: &mut Job, id: ActivationId) {
     }
     if job.flow.is_none() {
         // A caller waits for a whole flow, but only for the first attempt of an action.
-        Lineage::update(&mut job.work, |lineage| lineage.chain.detach());
+        job.work.lineage.chain.detach();
     }
     // `waitTime` counts from the end of the backoff, which a user may have brought forward.
     (job.work.activation_id, job.work.received_ms) = (id, id.unix_ms().min(whisp_base::clock::unix_ms()));
@@ -343,8 +342,8 @@ mod tests {
     const PARAMETERS: &str = r#"[{"key":"a","value":1},{"key":"b","value":{"c":" "}},{"key":"token","value":"old"}]"#;
 
     fn call(action: &ResolvedAction, payload: &str) -> Job {
-        let arguments = action.arguments(payload).unwrap().run.as_str().to_owned();
-        Job::new(AcceptedWork { arguments, ..work() }, None)
+        let arguments = action.arguments(payload).unwrap().run.as_str().into();
+        Job::new(ActionCall { arguments, ..work() }, None)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use protocol::command::{AcceptedWork, ShardOp};
+use protocol::{call::ActionCall, command::ShardOp};
 use whisp_cluster::sessions::lifecycle::Waiting;
 use whisp_containers::{
     AcquireError, Lease, PoolId,
@@ -63,7 +63,7 @@ impl Backlog {
     }
 
     /// Resolves and queues the work of a feed's fires.
-    pub fn enqueue_all(self: &Arc<Self>, accepted: Vec<(AcceptedWork, OwnedActivation)>) {
+    pub fn enqueue_all(self: &Arc<Self>, accepted: Vec<(ActionCall, OwnedActivation)>) {
         let backlog = Arc::clone(self);
         self.context.spawn(async move {
             for (work, owned) in accepted {
@@ -92,7 +92,7 @@ impl Backlog {
     }
 
     /// Reserves an idle container for `work`, unless it would overtake queued work or this node takes none.
-    pub(crate) fn lease_warm(&self, work: &AcceptedWork, action: &ResolvedAction) -> Option<ReservedContainer> {
+    pub(crate) fn lease_warm(&self, work: &ActionCall, action: &ResolvedAction) -> Option<ReservedContainer> {
         let context = &self.context;
         if context.is_draining() || context.space().was_short() {
             return None;

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use protocol::command::AcceptedWork;
+use protocol::call::ActionCall;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use whisp_cluster::{
     raft::PROPOSE_TIMEOUT,
@@ -34,7 +34,7 @@ pub(crate) struct OrderedSuccessor {
 
 impl OrderedSuccessor {
     /// `predecessor` must have succeeded, because a retry would keep its key.
-    pub async fn find(backlog: &Backlog, predecessor: &AcceptedWork, container: &PoolId) -> Option<Box<Self>> {
+    pub async fn find(backlog: &Backlog, predecessor: &ActionCall, container: &PoolId) -> Option<Box<Self>> {
         let (context, groups) = (&backlog.context, &backlog.context.groups);
         let shard = groups.shard_of(&predecessor.namespace);
         let (id, attempt) = groups.ordered_successor(shard, predecessor.activation_id)?;

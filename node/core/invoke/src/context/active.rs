@@ -17,8 +17,8 @@ use std::{
 use parking_lot::Mutex;
 use protocol::{
     ActivationId, ByteSize, EntityName, NodeId,
+    call::ActionCall,
     cancel::{Active, ActiveQuery, ActiveState, Named},
-    command::AcceptedWork,
     flow::Flow,
     peer::{Call, PeerCall},
 };
@@ -108,7 +108,7 @@ impl Default for ActiveTable {
 
 impl ActiveTable {
     /// Registers `work`, an activation of `action` that may be a step of `flow`.
-    pub fn register(&self, work: &AcceptedWork, flow: Option<&Flow>, action: &ResolvedAction) -> ActiveGuard {
+    pub fn register(&self, work: &ActionCall, flow: Option<&Flow>, action: &ResolvedAction) -> ActiveGuard {
         let current = Named { id: work.activation_id, name: Arc::clone(&action.recorded.filter_name) };
         let outermost = flow.map(|flow| Named::from(flow.outermost()));
         let log_limit = ByteSize::mib(action.action.limits.logs_mb.into());

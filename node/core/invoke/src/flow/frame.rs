@@ -6,7 +6,7 @@ use protocol::{
     Activation, ActivationStatus, FullyQualifiedName, RawJson, Revision,
     activation::Response,
     annotations::{FEED, is_feed},
-    command::AcceptedWork,
+    call::ActionCall,
     entity::{ActionLimits, Exec, Parameter, Parameters},
     flow::{Awaiting, Flow, Frame, Progress},
     messages,
@@ -25,7 +25,7 @@ use crate::{activations::record::caused_by, job::failure, web};
 const WRITTEN_AT: &str = "writtenAt";
 
 /// The frame of `work`, an invocation of the sequence or conductor `action`.
-pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
+pub(super) fn open(work: &ActionCall, action: &ResolvedAction) -> Frame {
     let (stored, recorded, now_ms) = (&action.action, &action.recorded, clock::unix_ms());
     let mut annotations = vec![
         Parameter::new("topmost", work.cause.is_none()),
@@ -44,7 +44,7 @@ pub(super) fn open(work: &AcceptedWork, action: &ResolvedAction) -> Frame {
     }
     let is_foreign = |name: &FullyQualifiedName| name.path.namespace != work.namespace;
     if !matches!(&stored.exec, Exec::Sequence { components } if !components.iter().any(is_foreign)) {
-        annotations.push(Parameter::new(WRITTEN_AT, action.revision.unpinned().0));
+        annotations.push(Parameter::new(WRITTEN_AT, action.revision.0));
     }
     let progress = match &stored.exec {
         Exec::Sequence { components } => Progress::Sequence { remaining: components.iter().rev().cloned().collect() },

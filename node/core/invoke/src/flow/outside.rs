@@ -12,13 +12,19 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use protocol::{RawJson, command::AcceptedWork, flow::Flow, json::Members, messages};
+use protocol::{
+    RawJson,
+    call::{ActionCall, Sender},
+    flow::Flow,
+    json::Members,
+    messages,
+};
 use serde_json::json;
 use whisp_entities::resolved::{ActionType, ResolvedAction};
 use whisp_public_api::settings::conductor::ConductorInputs;
 
 use super::KnownStep;
-use crate::{call_chain::Sender, lineage::Lineage, web::CONTEXT_ARGUMENTS};
+use crate::web::CONTEXT_ARGUMENTS;
 
 /// Holds the number of a step and its names in the innermost frame while that step is current. The number is needed
 /// because a node of release 0.4.0 passes the annotation on to later steps.
@@ -65,20 +71,20 @@ impl OutsideNames {
     }
 
     /// The names of `work`, the current step of `flow`.
-    pub fn of_step(work: &AcceptedWork, flow: &Flow) -> Self {
+    pub fn of_step(work: &ActionCall, flow: &Flow) -> Self {
         let saved = flow.top.record.annotations.get(ANNOTATION);
         let of_trigger = flow.top.record.annotations.get(TRIGGER_ANNOTATION).filter(|_| flow.steps == 1);
         let of_trigger = of_trigger.and_then(|saved| saved.read().ok()).unwrap_or_default();
         match saved.and_then(|saved| saved.read::<(u32, BTreeSet<String>)>().ok()) {
             Some((step, names)) if step == flow.steps => {
-                Self { names, protects_parameters: Lineage::sender(work) == Sender::Restricted, of_trigger }
+                Self { names, protects_parameters: work.sender() == Sender::Restricted, of_trigger }
             }
             _ => Self { of_trigger, ..Self::default() },
         }
     }
 
     /// Like [`Self::of_step`], for a step that is no longer current afterwards.
-    pub(super) fn take(work: &AcceptedWork, flow: &mut Flow) -> Self {
+    pub(super) fn take(work: &ActionCall, flow: &mut Flow) -> Self {
         let names = Self::of_step(work, flow);
         flow.top.record.annotations.remove(ANNOTATION);
         flow.top.record.annotations.remove(TRIGGER_ANNOTATION);

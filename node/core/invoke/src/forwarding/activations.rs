@@ -7,7 +7,7 @@ use std::{
 
 use protocol::{
     Activation, ActivationStatus, NodeId,
-    command::AcceptedWork,
+    call::ActionCall,
     flow::Flow,
     peer::invoke::{RanHere, RunHere, RunOutcome, RunStep, RunTask},
     task::Task,
@@ -21,7 +21,6 @@ use crate::{
     InvocationError, Invoked,
     job::{Job, never_ran},
     large_payloads::is_large,
-    lineage::Lineage,
 };
 
 /// How long accepted work waits on a peer. Its owner then decides again, which bounds the harm of a wrong choice.
@@ -46,7 +45,7 @@ pub(crate) struct OwnedWork<'a> {
 
 #[boxed]
 impl Forwardable<Result<Invoked, InvocationError>> for BlockingCall<'_> {
-    fn work(&self) -> &AcceptedWork {
+    fn work(&self) -> &ActionCall {
         &self.job.work
     }
 
@@ -96,7 +95,7 @@ impl<'a> OwnedWork<'a> {
 
 #[boxed]
 impl Forwardable<()> for OwnedWork<'_> {
-    fn work(&self) -> &AcceptedWork {
+    fn work(&self) -> &ActionCall {
         &self.call.job.work
     }
 
@@ -142,16 +141,16 @@ impl BlockingCall<'_> {
         }
         let wait = deadline.saturating_duration_since(Instant::now());
         // Accepted work runs the latest revision, which may not be the one that it was accepted for.
-        let mut work = AcceptedWork { revision: action.revision, ..job.work.clone() };
-        let parentage = Lineage::of(&work).chain.parentage;
+        let mut work = ActionCall { version: action.call_version(), ..job.work.clone() };
+        let parentage = &mut work.lineage.chain.parentage;
         if accepted.is_some() && parentage.depth > 0 && !forwarder.context.pools.runs_parent(parentage.parent) {
             // The peer cannot tell that the work is no longer a child.
-            Lineage::update(&mut work, |lineage| lineage.chain.parentage.depth = 0);
+            parentage.depth = 0;
         }
         let run = RunHere {
             work,
             // A revision is readable shortly before its index counts as applied.
-            applied: groups.store().meta().applied().max(action.revision.unpinned().0),
+            applied: groups.store().meta().applied().max(action.revision.0),
             wait_ms: wait.as_millis() as u64,
             must_stay,
             accepted: accepted.map(|waiting| (waiting.shard, waiting.attempt)),

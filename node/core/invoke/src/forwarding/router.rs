@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use protocol::{NodeId, command::AcceptedWork, peer::gossip::NodeLoad, task::Task};
+use protocol::{NodeId, call::ActionCall, peer::gossip::NodeLoad, task::Task};
 use whisp_base::task::boxed;
 use whisp_containers::{
     Workload,
@@ -18,14 +18,14 @@ use crate::job::{action_of, without_arguments};
 struct PoolRouter {
     /// Weak, because the forwarder's pools hold this.
     forwarder: Weak<Forwarder>,
-    work: AcceptedWork,
+    work: ActionCall,
     action: Arc<ResolvedAction>,
     workload: Workload,
 }
 
 impl Forwarder {
     /// The request that queues `work` as `entry`, with a router for its pool.
-    pub fn queue_request(self: &Arc<Self>, work: &AcceptedWork, action: &Arc<ResolvedAction>, entry: Entry) -> Request {
+    pub fn queue_request(self: &Arc<Self>, work: &ActionCall, action: &Arc<ResolvedAction>, entry: Entry) -> Request {
         let spec = self.context.pool_spec(work, action);
         let (forwarder, workload) = (Arc::downgrade(self), spec.id.workload);
         let router = PoolRouter { forwarder, work: without_arguments(work), action: Arc::clone(action), workload };
@@ -86,7 +86,7 @@ impl Router for PoolRouter {
     }
 
     fn is_pinned(&self) -> bool {
-        self.work.revision.is_pinned()
+        self.work.version.is_pinned()
     }
 
     async fn lend_instance(&self) {

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::{Activation, ActivationStatus, activation::Response, command::AcceptedWork, messages};
+use protocol::{Activation, ActivationStatus, activation::Response, call::ActionCall, messages};
 use tokio::{sync::oneshot, time::sleep_until};
 use whisp_admin_api::Audience;
 use whisp_base::clock;
@@ -128,14 +128,14 @@ impl Invoker {
     }
 
     /// Was the action of `work` updated or deleted since it was resolved?
-    async fn is_replaced(&self, work: &AcceptedWork) -> bool {
+    async fn is_replaced(&self, work: &ActionCall) -> bool {
         let context = &self.0.context;
         // Other nodes may have applied a write that is not acknowledged yet.
         if context.groups.up_to_date(PROPOSE_TIMEOUT).await.is_err() {
             return false;
         }
         let now = context.entities.action_for(work).await;
-        now.is_ok_and(|now| now.is_none_or(|now| now.revision != work.revision))
+        now.is_ok_and(|now| now.is_none_or(|now| now.call_version() != work.version))
     }
 
     /// `early` receives the response if the work is still running at `deadline`. `permit` covers the arguments' memory.

@@ -4,11 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use protocol::{
-    ActivationId, EntityName, FullyQualifiedName, RawJson, Revision, TransactionId,
+    ActivationId, EntityName, FullyQualifiedName, RawJson, Revision,
+    call::{Lineage, Sender},
     entity::{RuleLink, RuleStatus, Trigger},
     identity::Identity,
     json::{Members, ObjectWriter},
-    kv::watch,
 };
 use whisp_base::{clock, task::boxed};
 use whisp_entities::auth::{Authenticator, Role};
@@ -29,7 +29,6 @@ use super::{
     rules::ResolvedRule,
 };
 use crate::{
-    call_chain::Sender,
     flow::OutsideNames,
     job::{HEADERS, members_with_headers},
     throttle::{FeedTurn, ShareUsed, Throttled},
@@ -219,7 +218,7 @@ impl Invoker {
                         &template,
                         &resolved,
                         payload,
-                        self.0.context.with_source(transaction_of(source, payload), source.map(|it| it.name())),
+                        self.0.context.with_source(lineage_of(source, payload), source.map(|it| it.name())),
                     );
                     // Only a webhook has a sender who can be told.
                     if let Some(text) = reject_overriding(&mut firing)
@@ -254,7 +253,7 @@ impl Invoker {
             resolved.push(rule);
         }
         let template = Firing {
-            identity: self.namespace_caller(owner),
+            caller: self.namespace_caller(owner),
             trigger: trigger.fqn(),
             version: trigger.version,
             parameters: parameters_json(trigger),
@@ -263,7 +262,7 @@ impl Invoker {
             sender,
             source_keys: None,
             rules,
-            transaction_id: new_transaction_id(),
+            lineage: new_lineage(),
             received_ms: clock::unix_ms(),
             extra_logging: false,
         };
@@ -285,19 +284,19 @@ fn with_payload(
     template: &Firing,
     resolved: &[ResolvedRule],
     payload: &RawJson,
-    transaction_id: TransactionId,
+    lineage: Lineage,
 ) -> Firing {
     let (headers, payload) =
         split_secret_headers(payload).unwrap_or_else(|| (template.headers.clone(), payload.clone()));
     Firing {
-        identity: Arc::clone(&template.identity),
+        caller: template.caller.clone(),
         trigger: template.trigger.clone(),
         parameters: template.parameters.clone(),
         headers,
         payload: keys.admit_json(payload),
         source_keys: None,
         rules: template.rules.iter().zip(resolved).map(|((link, _), rule)| (link.clone(), rule.routed())).collect(),
-        transaction_id,
+        lineage,
         ..*template
     }
 }
@@ -341,16 +340,16 @@ fn split_secret_headers(event: &RawJson) -> Option<(RawJson, RawJson)> {
     Some((headers.into(), rest.into_json()))
 }
 
-/// The activations of a change of state inherit its depth through their transaction.
-fn transaction_of(source: Option<&'static dyn Source>, payload: &RawJson) -> TransactionId {
+/// The activations of a change of state inherit its depth.
+fn lineage_of(source: Option<&'static dyn Source>, payload: &RawJson) -> Lineage {
     if source.is_some_and(|source| source.name() == state::State.name()) {
-        return TransactionId(watch::transaction_id(state::depth(payload), rand::random()).into());
+        return Lineage::of_change(state::depth(payload), rand::random());
     }
-    new_transaction_id()
+    new_lineage()
 }
 
-fn new_transaction_id() -> TransactionId {
-    TransactionId(format!("{:032x}", rand::random::<u128>()).into())
+fn new_lineage() -> Lineage {
+    Lineage::from(&*format!("{:032x}", rand::random::<u128>()))
 }
 
 pub(super) fn throttled(throttled: Throttled) -> Refusal {

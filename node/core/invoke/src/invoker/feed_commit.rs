@@ -6,7 +6,8 @@ use std::{sync::Arc, time::Duration};
 
 use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName, SessionId,
-    command::{AcceptedWork, Finish, ShardOp, ShardReply},
+    call::ActionCall,
+    command::{Finish, ShardOp, ShardReply},
     entity::RuleStatus,
     feed::{FeedChange, FeedCommit, FeedOp, FeedReply},
     messages,
@@ -56,7 +57,7 @@ pub(super) enum FeedRecord {
 pub(super) struct FeedDraft {
     pub fires: Vec<Fire>,
     pub failures: Vec<Finish>,
-    pub work: Vec<AcceptedWork>,
+    pub work: Vec<ActionCall>,
 }
 
 /// Drafts a commit for a session. It owns the batch, whose permits are thus held until the commit ends.
@@ -74,7 +75,7 @@ impl Admitted for FeedBatch {
             FeedRecord::Failure(text) => text.len(),
         };
         let bytes = self.records.iter().map(payload_bytes).sum();
-        let (invoker, namespace) = (self.invoker.clone(), self.template.identity.namespace.clone());
+        let (invoker, namespace) = (self.invoker.clone(), self.template.caller.namespace.clone());
         let turn = self.turn.clone();
         invoker.commit_feed(namespace, change, bytes, turn, Box::new(move |session| self.draft(session))).await
     }

@@ -49,7 +49,7 @@ impl Invoker {
             }
         }
 
-        let (groups, namespace) = (&self.0.context.groups, &template.identity.namespace);
+        let (groups, namespace) = (&self.0.context.groups, &template.caller.namespace);
         let query = Query::OrderingAdmission { namespace: namespace.clone(), fires };
         let refusal = match groups.query(groups.shard_of(namespace), query).await {
             Ok(Found::OrderingAdmission(refusal)) => refusal,

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use protocol::{
-    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, Revision, SessionId, TransactionId,
+    Activation, ActivationId, ActivationStatus, FullyQualifiedName, RawJson, SessionId,
     activation::Response,
+    call::{ActionCall, Arguments, Caller, Lineage, Sender, Version},
     codec,
-    command::{AcceptedWork, Finish, ShardOp, ShardReply},
+    command::{Finish, ShardOp, ShardReply},
     entity::{Parameters, RuleLink, SemVer},
     envelope::{Envelope, Input, Work},
     idempotency::KeyClaim,
-    identity::Identity,
     messages,
     ordering::OrderingKeys,
     rule_log::{self, RuleLine},
@@ -23,17 +23,15 @@ use super::{Invoker, RuleOutcome, rules::Invoke};
 use crate::{
     InvocationError,
     backlog::{Candidate, Doubt, Proposed, may_still_commit, record_if_lost, release, with_key},
-    call_chain::Sender,
     context::DetachOnDrop,
     job::{Job, by_same_caller},
-    lineage::Lineage,
     start,
 };
 
 /// A validated fire of a trigger that has an active rule.
 #[derive(Clone)]
 pub struct Firing {
-    pub identity: Arc<Identity>,
+    pub caller: Caller,
     pub trigger: FullyQualifiedName,
     pub version: SemVer,
     /// The trigger's parameters, the value of `__ow_headers` and the request's body: each a JSON object.
@@ -45,7 +43,7 @@ pub struct Firing {
     pub source_keys: Option<OrderingKeys>,
     /// All rules of the trigger, in order.
     pub rules: Vec<(RuleLink, RuleOutcome)>,
-    pub transaction_id: TransactionId,
+    pub lineage: Lineage,
     pub received_ms: u64,
     pub extra_logging: bool,
 }
@@ -53,7 +51,7 @@ pub struct Firing {
 /// A fire's record and the activations of its rules, ready to be proposed.
 pub(super) struct Draft {
     /// See [`invocation`].
-    fire: AcceptedWork,
+    fire: ActionCall,
     record: Arc<Activation>,
     parameters: RawJson,
     sealed_headers: Vec<u8>,
@@ -97,7 +95,7 @@ impl Invoker {
     /// [`FireError`].
     pub async fn fire(&self, firing: Firing, input: RawJson, key: Option<KeyClaim>) -> Result<ActivationId, FireError> {
         let _under_way = self.0.context.enter()?;
-        self.0.context.check_space(&firing.identity.namespace)?;
+        self.0.context.check_space(&firing.caller.namespace)?;
         DetachOnDrop::new(self.clone().accept_fire(firing, input, key), &self.0.context.tasks).await
     }
 
@@ -108,7 +106,7 @@ impl Invoker {
         key: Option<KeyClaim>,
     ) -> Result<ActivationId, FireError> {
         let bytes = input.as_str().len() + firing.payload.as_str().len();
-        let _permit = self.0.context.reserve_bytes(&firing.identity.namespace, bytes)?;
+        let _permit = self.0.context.reserve_bytes(&firing.caller.namespace, bytes)?;
         let id = ActivationId::new(clock::unix_ms());
         let mut candidates = Vec::new();
         let draft = self.draft(id, &firing, |work, action| {
@@ -142,21 +140,18 @@ impl Invoker {
         &self,
         id: ActivationId,
         firing: &Firing,
-        mut claim: impl FnMut(AcceptedWork, &Arc<ResolvedAction>) -> bool,
+        mut claim: impl FnMut(ActionCall, &Arc<ResolvedAction>) -> bool,
     ) -> Draft {
-        let fire = AcceptedWork {
-            transaction_id: self.0.context.with_trace(&firing.transaction_id),
-            ..invocation(id, firing)
-        };
+        let mut fire = invocation(id, firing);
+        fire.lineage = self.0.context.with_trace(fire.lineage);
         let (mut activations, mut lines) = (Vec::new(), Vec::new());
         for (link, outcome) in &firing.rules {
             let activation_id = ActivationId::new(clock::unix_ms());
             lines.push(log_line(link, outcome, activation_id));
             let RuleOutcome::Invoke(Invoke { action, may_retry_steps, .. }) = outcome else { continue };
-            let mut lineage = Lineage::of(&fire).below(id);
+            let mut lineage = fire.lineage.below(id);
             lineage.chain.sender = Some(firing.sender);
-            let transaction_id = lineage.encode().into_owned();
-            let work = AcceptedWork { activation_id, transaction_id, ..by_same_caller(&fire, action) };
+            let work = ActionCall { activation_id, lineage, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
             let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);
             let ordering = outcome.ordering_terms(&firing.trigger.name, &firing.payload, firing.source_keys.as_ref());
@@ -184,7 +179,7 @@ impl Invoker {
     /// Only a candidate that starts at once gets its arguments now. The others read the shared input when they start.
     fn rule_candidate(
         &self,
-        work: AcceptedWork,
+        work: ActionCall,
         action: &Arc<ResolvedAction>,
         input: &RawJson,
         parameters: &RawJson,
@@ -194,7 +189,7 @@ impl Invoker {
             let job = &mut candidate.job;
             let may_start = match action.arguments(input.as_str()) {
                 Ok(arguments) if arguments.init_env.is_empty() => {
-                    job.work.arguments = arguments.run.as_str().to_owned();
+                    job.work.arguments = (&arguments.run).into();
                     job.trigger_parameters = Some(parameters.clone());
                     start::may_skip_decision(&self.0.context, job, action)
                 }
@@ -202,7 +197,7 @@ impl Invoker {
             };
             // The dispatcher records the error, or learns from the stored input who has set the variables.
             if !may_start {
-                job.work.arguments = String::new();
+                job.work.arguments = Arguments::default();
                 release(candidate.held.take());
                 candidate.started = false;
             }
@@ -212,31 +207,19 @@ impl Invoker {
 }
 
 /// The fire as an invocation of its trigger. Its rules' activations copy their caller from it.
-pub(super) fn invocation(id: ActivationId, firing: &Firing) -> AcceptedWork {
-    AcceptedWork {
-        activation_id: id,
-        action: firing.trigger.clone(),
-        binding: None,
-        revision: Revision::default(),
-        subject: firing.identity.subject.clone(),
-        namespace: firing.identity.namespace.clone(),
-        key_uuid: firing.identity.uuid.clone(),
-        transaction_id: firing.transaction_id.to_string(),
-        arguments: String::new(),
-        init_env: Vec::new(),
-        cause: None,
-        received_ms: firing.received_ms,
-        extra_logging: firing.extra_logging,
-    }
+pub(super) fn invocation(id: ActivationId, firing: &Firing) -> ActionCall {
+    let (caller, lineage) = (firing.caller.clone(), firing.lineage.clone());
+    let call = ActionCall::new(id, firing.trigger.clone(), Version::Unresolved, caller, lineage);
+    ActionCall { received_ms: firing.received_ms, extra_logging: firing.extra_logging, ..call }
 }
 
 /// Every event gets its record here. The shard reports the refusals among `lines` when it commits that record.
 pub(super) fn trigger_record(id: ActivationId, firing: &Firing, lines: &[RuleLine]) -> Activation {
     let mut record = Activation {
-        namespace: firing.identity.namespace.clone(),
+        namespace: firing.caller.namespace.clone(),
         name: firing.trigger.name.clone(),
         version: firing.version,
-        subject: firing.identity.subject.clone(),
+        subject: firing.caller.subject.clone(),
         activation_id: id,
         cause: None,
         start_ms: firing.received_ms,

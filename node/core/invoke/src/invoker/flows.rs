@@ -3,19 +3,20 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::{command::AcceptedWork, flow::Flow};
+use protocol::{
+    call::{ActionCall, Sender},
+    flow::Flow,
+};
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
 use crate::{
     InvocationError, Invoked,
-    call_chain::Sender,
     flow::{
         self, Mode, Next, NextStep, OutsideNames,
         retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
-    lineage::Lineage,
     usage::{EndedCall, FlowHistory},
     web::{self, HttpOutcome, Responder, Rules, StepExceptions},
 };
@@ -24,7 +25,7 @@ impl Invoker {
     /// Runs the flow `action`. Not cancel safe: dropping it between two steps leaves the flow without a record.
     pub(super) async fn run_flow(
         self,
-        mut work: AcceptedWork,
+        mut work: ActionCall,
         action: Arc<ResolvedAction>,
         deadline: Instant,
         responder: Option<Arc<dyn Responder>>,
@@ -36,7 +37,7 @@ impl Invoker {
             None => OutsideNames::default(),
             Some(responder) => {
                 let sender = Sender::outside(responder.protects_parameters());
-                Lineage::update(&mut work, |lineage| lineage.chain.sender = Some(sender));
+                work.lineage.chain.sender = Some(sender);
                 OutsideNames::of_input(&work.arguments, sender)
             }
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::{ActivationStatus, ByteSize, NodeId, activation::Response, command::AcceptedWork};
+use protocol::{ActivationStatus, ByteSize, NodeId, activation::Response, call::ActionCall};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use whisp_base::task::boxed;
@@ -67,12 +67,12 @@ impl LoadCheck<'_> {
         let Some(work) = self.invoker.warm_up_work(self.action) else {
             return LoadOutcome::skipped("The namespace has no active user.");
         };
-        let work = AcceptedWork { transaction_id: "check".to_owned(), ..work };
+        let work = ActionCall { lineage: "check".into(), ..work };
         let outcome = context.stopping.run_until_cancelled(self.load(&work, queue_timeout)).await;
         outcome.unwrap_or_else(|| LoadOutcome::skipped(STOPPING))
     }
 
-    async fn load(&self, work: &AcceptedWork, queue_timeout: Duration) -> LoadOutcome {
+    async fn load(&self, work: &ActionCall, queue_timeout: Duration) -> LoadOutcome {
         for _ in 0..ATTEMPTS {
             let mut lease = match self.acquire(work, queue_timeout).await {
                 Ok(lease) => lease,
@@ -95,7 +95,7 @@ impl LoadCheck<'_> {
         LoadOutcome::skipped(NO_CONTAINER)
     }
 
-    async fn acquire(&self, work: &AcceptedWork, queue_timeout: Duration) -> Result<Lease, AcquireError> {
+    async fn acquire(&self, work: &ActionCall, queue_timeout: Duration) -> Result<Lease, AcquireError> {
         let context = &self.invoker.0.context;
         let mut spec = context.pool_spec(work, self.action);
         // Versions that are not stored have the same revision, and must not share a pool.

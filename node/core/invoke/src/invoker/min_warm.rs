@@ -19,7 +19,7 @@ use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
-use protocol::{ActivationId, FullyQualifiedName, command::AcceptedWork};
+use protocol::{ActivationId, FullyQualifiedName, call::ActionCall};
 use whisp_base::{background::loops::MIN_WARM, clock, metrics::list, task::boxed, thread_safe::ThreadSafe};
 use whisp_containers::{
     Lease, PoolId, PoolSpec,
@@ -70,24 +70,11 @@ impl Invoker {
     }
 
     /// A stand-in for an activation of `action` by its own namespace. `None` if that namespace cannot run it.
-    pub(super) fn warm_up_work(&self, action: &ResolvedAction) -> Option<AcceptedWork> {
+    pub(super) fn warm_up_work(&self, action: &ResolvedAction) -> Option<ActionCall> {
         let owner = self.0.context.keys.owner(&action.action.path.namespace).ok()??;
-        let now_ms = clock::unix_ms();
-        let work = AcceptedWork {
-            activation_id: ActivationId::new(now_ms),
-            action: action.action.fqn(),
-            binding: None,
-            revision: action.revision,
-            subject: owner.subject.clone(),
-            namespace: owner.namespace.clone(),
-            key_uuid: owner.uuid.clone(),
-            transaction_id: min_warm::ANNOTATION.to_owned(),
-            arguments: String::new(),
-            init_env: api_key::variables(&self.0.context.keys, &owner, action),
-            cause: None,
-            received_ms: now_ms,
-            extra_logging: false,
-        };
+        let call = action.call(ActivationId::new(clock::unix_ms()), (&*owner).into(), min_warm::ANNOTATION.into());
+        let init_env = api_key::variables(&self.0.context.keys, &owner, action);
+        let work = ActionCall { binding: None, init_env, ..call };
         let limits = self.0.context.entities.limits_in_effect(&work.namespace);
         check_action_limits(&action.action, &limits).ok().map(|()| work)
     }
@@ -210,7 +197,7 @@ impl Initializer for WarmUp {
         let stopping = || "the node is shutting down".to_owned();
         let invoker = Invoker(self.invoker.upgrade().ok_or_else(stopping)?);
         let work = invoker.warm_up_work(&self.action).ok_or("the namespace can no longer run the action")?;
-        let work = AcceptedWork { init_env: self.init_env.clone(), ..work };
+        let work = ActionCall { init_env: self.init_env.clone(), ..work };
         let warm_up = run::warm_up(&invoker.0.launcher, &work, &self.action, lease);
         invoker.0.context.stopping.run_until_cancelled(warm_up).await.ok_or_else(stopping)?
     }

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use protocol::{command::AcceptedWork, hold::HoldKey};
+use protocol::{
+    call::{ActionCall, Version},
+    hold::HoldKey,
+};
 use whisp_base::{
     background::{Controller, PassError, loops::OBSOLETE_CONTAINERS},
     task::boxed,
@@ -73,13 +76,13 @@ impl ObsoleteContainers {
         let action = context.entities.resolve_version(&id.action.path.namespace, &id.action, pin).await?;
         let Some(work) = self.0.warm_up_work(&action) else { return Ok(false) };
         // The revision selects a side of a canary, and the namespace must still exist and have access.
-        let revision = if is_held { id.revision.pinned() } else { id.revision };
+        let version = if is_held { Version::Pinned(id.revision) } else { Version::Routed(id.revision) };
         if matches!(context.keys.owner(&id.namespace), Ok(None)) {
             return Ok(false);
         }
-        let direct = AcceptedWork { revision, namespace: id.namespace.clone(), binding: None, ..work };
+        let direct = ActionCall { version, namespace: id.namespace.clone(), binding: None, ..work };
         // Direct calls share the pool of a binding that has no init parameters, and keep it after the binding's deletion.
-        let bound = pool.binding.clone().map(|binding| AcceptedWork { binding: Some(binding), ..direct.clone() });
+        let bound = pool.binding.clone().map(|binding| ActionCall { binding: Some(binding), ..direct.clone() });
         for work in bound.into_iter().chain([direct]) {
             match context.entities.action_for(&work).await {
                 Ok(Some(action)) if context.pool_id(&work, &action) == *id => return Ok(true),

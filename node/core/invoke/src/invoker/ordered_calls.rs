@@ -4,6 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use protocol::{
     ActivationId, EntityName,
+    call::CallChain,
     idempotency::KeyClaim,
     ordering::{OrderingKeys, OrderingTerms, status::KeyQuery},
 };
@@ -11,10 +12,7 @@ use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, auth::AdmittedInput};
 
 use super::Invoker;
-use crate::{
-    Invocation, InvocationError, call_chain::CallChain, config::StoreLevel, context::DetachOnDrop, job::Job,
-    lineage::Lineage,
-};
+use crate::{Invocation, InvocationError, config::StoreLevel, context::DetachOnDrop, job::Job};
 
 impl Invoker {
     /// The terms on which `invocation` is ordered by `key`.
@@ -22,7 +20,7 @@ impl Invoker {
     /// # Errors
     /// If the namespace's limits cannot be read.
     pub async fn call_ordering(&self, invocation: &Invocation, key: &str) -> Result<OrderingTerms, EntityError> {
-        let limit = self.0.backlog.ordering_limit(&invocation.identity.namespace).await?;
+        let limit = self.0.backlog.ordering_limit(&invocation.caller.namespace).await?;
         Ok(OrderingTerms { action: invocation.action.action.fqn(), keys: OrderingKeys::single(key), limit })
     }
 
@@ -56,12 +54,12 @@ impl Invoker {
         invocation: &Invocation,
         key: &str,
     ) -> Result<Option<ActivationId>, ProposeError> {
-        let chain = Lineage::decode(&invocation.transaction_id.0).chain;
+        let chain = &invocation.lineage.chain;
         if !chain.has_holders() {
             return Ok(None);
         }
         let query = KeyQuery {
-            namespace: invocation.identity.namespace.clone(),
+            namespace: invocation.caller.namespace.clone(),
             action: Some(invocation.action.action.fqn()),
             key: Some(key.to_owned()),
             limit: 1,

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use protocol::{
-    ActivationId, ErrorCode, FullyQualifiedName, Revision,
+    ActivationId, ErrorCode, FullyQualifiedName,
+    call::{Caller, Principal, Version},
     command::{ShardOp, ShardReply},
-    envelope::{Caller, Envelope, Input, Version, Work},
+    envelope::{Envelope, Input, Work},
     identity::Identity,
     retry::{Redrive, RedrivenWork, RetryOp, RetryReply},
 };
@@ -14,8 +15,7 @@ use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{
-    EntityError, auth::Principal, holds::VersionHolds, incarnation::Incarnation, resolve::invoked_name,
-    versions::Selector,
+    EntityError, holds::VersionHolds, incarnation::Incarnation, resolve::invoked_name, versions::Selector,
 };
 
 use super::Invoker;
@@ -57,7 +57,7 @@ impl Invoker {
         };
         if let Input::Task(_) = &work.input {
             // A task keeps its revision, which identifies its app. Its start chooses the version.
-            self.check_same_app(&work.action, work.call().revision).await?;
+            self.check_same_app(&work.action, work.version).await?;
         } else {
             self.choose_version(&mut work).await?;
         }
@@ -107,9 +107,9 @@ impl Invoker {
     }
 
     /// Refuses a task that was sent to the version `sent_to` of an earlier app with the name `app`.
-    async fn check_same_app(&self, app: &FullyQualifiedName, sent_to: Revision) -> Result<(), RedriveError> {
+    async fn check_same_app(&self, app: &FullyQualifiedName, sent_to: Version) -> Result<(), RedriveError> {
         let current = Incarnation::read(&self.0.context.entities, app).await.map_err(RedriveError::Action)?;
-        if current.includes(sent_to) {
+        if current.has(sent_to) {
             return Ok(());
         }
         Err(RedriveError::Action(EntityError::conflict(format!(
@@ -121,11 +121,11 @@ impl Invoker {
     /// blocked user still does not run.
     fn renew_caller(&self, stored: &mut Caller, requester: &Identity) {
         let keys = &self.0.context.keys;
-        match Principal::of(&stored.key_uuid) {
-            Principal::Namespace { .. } => stored.key_uuid = keys.namespace_identity(requester).uuid,
-            Principal::Key if keys.credentials_of(&stored.key_uuid).is_some() || keys.is_blocked(&stored.subject) => {}
-            Principal::Key => stored.key_uuid.clone_from(&requester.uuid),
-        }
+        stored.principal = match &stored.principal {
+            Principal::Namespace { .. } => keys.namespace_caller(requester).principal,
+            Principal::Key(uuid) if keys.credentials_of(uuid).is_some() || keys.is_blocked(&stored.subject) => return,
+            Principal::Key(_) => Principal::Key(requester.uuid.clone()),
+        };
     }
 
     /// Chooses the version of `work` as for a new call, if its namespace may still invoke it.
@@ -165,7 +165,7 @@ impl Invoker {
         let resolved = self.0.context.entities.resolve(&work.caller.namespace, &work.action).await;
         let action = resolved.map_err(missing(RedriveError::ActionGone, &work.action))?.routed();
         (work.action, work.binding, work.version) =
-            (action.action.fqn(), action.binding.clone(), action.revision.into());
+            (action.action.fqn(), action.binding.clone(), action.call_version());
         Ok(())
     }
 }

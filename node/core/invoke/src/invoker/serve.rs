@@ -96,7 +96,7 @@ impl Invoker {
         let (context, work) = (&self.0.context, &call.work);
         context.groups.applied(call.applied, CATCH_UP).await.ok()?;
         let action = action_of(&context.entities, work, parts.task.as_ref()).await.ok()??;
-        (action.revision == work.revision && self.0.scheduler.forwarder.runs_here(&action)).then_some(action)
+        (action.call_version() == work.version && self.0.scheduler.forwarder.runs_here(&action)).then_some(action)
     }
 
     async fn run_for(

@@ -5,10 +5,9 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 use protocol::{
     ActivationId, EntityName, FullyQualifiedName,
     app::processes::RELEASE,
+    call::{ActionCall, Caller, Lineage, TaskStart, Version},
     cancel::ActiveQuery,
-    command::AcceptedWork,
     idempotency::{KeyClaim, Outcome},
-    identity::Identity,
     peer::leader::Which,
     retry::{RetryTerms, WhenFull},
     task::{self, Task},
@@ -23,7 +22,6 @@ use crate::{
     InvocationError,
     context::DetachOnDrop,
     job::Job,
-    lineage::interactive_id,
     tasks::{TaskSpec, TaskSummary, summary},
 };
 
@@ -46,7 +44,7 @@ impl Invoker {
     #[boxed]
     pub async fn submit_task(
         &self,
-        caller: &Identity,
+        caller: &Caller,
         app: &ResolvedAction,
         id: ActivationId,
         spec: TaskSpec,
@@ -63,7 +61,7 @@ impl Invoker {
     #[boxed]
     pub async fn submit_release(
         &self,
-        caller: &Identity,
+        caller: &Caller,
         app: &ResolvedAction,
         id: ActivationId,
         command: &str,
@@ -88,37 +86,26 @@ impl Invoker {
     /// A task for an op that the caller proposes.
     pub(super) fn draft_task(
         &self,
-        caller: &Identity,
+        caller: &Caller,
         app: &ResolvedAction,
         id: ActivationId,
         spec: TaskSpec,
-        transaction_id: String,
-    ) -> (AcceptedWork, NewWork) {
+        start: &TaskStart,
+    ) -> (ActionCall, NewWork) {
         let NewTask { mut job, app, terms } = self.new_task(caller, app, id, spec);
-        job.work.transaction_id = transaction_id;
+        job.work.lineage = Lineage::of_task(id, start);
         let stored = self.0.backlog.new_work(&job, Some(&app), terms, false);
         (job.work, stored)
     }
 
-    fn new_task(&self, caller: &Identity, app: &ResolvedAction, id: ActivationId, spec: TaskSpec) -> NewTask {
+    fn new_task(&self, caller: &Caller, app: &ResolvedAction, id: ActivationId, spec: TaskSpec) -> NewTask {
         let TaskSpec { process, command, timeout, retries, is_interactive } = spec;
         let timeout_ms = timeout.unwrap_or_else(|| app.processes.task_timeout()).as_millis() as u64;
         let task = Arc::new(Task { process, command, timeout_ms });
-        let work = AcceptedWork {
-            activation_id: id,
-            action: app.action.fqn(),
-            binding: None,
-            revision: if task.is_release() { app.revision.pinned() } else { app.revision },
-            subject: caller.subject.clone(),
-            namespace: caller.namespace.clone(),
-            key_uuid: caller.uuid.clone(),
-            transaction_id: if is_interactive { interactive_id(id) } else { id.to_string() },
-            arguments: String::new(),
-            init_env: Vec::new(),
-            cause: None,
-            received_ms: clock::unix_ms(),
-            extra_logging: false,
-        };
+        let version = if task.is_release() { Version::Pinned(app.revision) } else { app.call_version() };
+        let lineage = Lineage::of_task(id, &if is_interactive { TaskStart::Interactive } else { TaskStart::Other });
+        let call = ActionCall::new(id, app.action.fqn(), version, caller.clone(), lineage);
+        let work = ActionCall { received_ms: clock::unix_ms(), ..call };
         let limit = self.0.backlog.dead_letters.limit();
         NewTask {
             app: app.for_task(&task),

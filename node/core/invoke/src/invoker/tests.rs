@@ -18,8 +18,7 @@ use std::{
 
 use prometheus_client::registry::Registry;
 use protocol::{
-    Activation, ActivationStatus, ByteSize, EntityName, FullyQualifiedName, NodeId, RawJson, ShardId, TransactionId,
-    codec,
+    Activation, ActivationStatus, ByteSize, EntityName, FullyQualifiedName, NodeId, RawJson, ShardId, codec,
     command::{Accept, MetaCommand, MetaKey, MetaOp, MetaTxn, ShardOp, ShardReply},
     entity::{ExecBody, action::ActionContent, exec::CodeBody, package::PackageBody},
     identity::{Identity, NamespaceLimits},
@@ -133,12 +132,12 @@ impl Rig {
     fn invocation(&self, action: &Arc<ResolvedAction>, blocking: Option<Duration>) -> Invocation {
         let identity = Identity { subject: "guest".into(), namespace: guest(), uuid: "uuid".into() };
         Invocation {
-            identity: Arc::new(identity),
+            caller: (&identity).into(),
             action: Arc::clone(action),
             arguments: RawJson::empty_object(),
             init_env: Vec::new(),
             blocking,
-            transaction_id: TransactionId("t".into()),
+            lineage: "t".into(),
             received_ms: clock::unix_ms(),
             extra_logging: false,
         }

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use protocol::{
     Activation, ActivationId, FullyQualifiedName, RawJson, SessionId,
+    call::{Caller, TaskStart},
     command::Finish,
     entity::Parameters,
     feed::FeedChange,
@@ -29,7 +30,6 @@ use super::{
 };
 use crate::throttle::FeedTurn;
 use crate::{
-    lineage,
     tasks::{TaskSpec, retry_policy},
     throttle::Permit,
 };
@@ -39,7 +39,7 @@ const MAX_TICKS_PER_COMMIT: usize = 16;
 
 pub(super) struct TickBatch {
     invoker: Invoker,
-    caller: Arc<Identity>,
+    caller: Caller,
     app: Arc<ResolvedAction>,
     incarnation: Incarnation,
     task: TaskSpec,
@@ -144,12 +144,11 @@ impl TickBatch {
     fn draft(&self, session: SessionId, ids: &[ActivationId]) -> FeedDraft {
         let mut draft = FeedDraft::default();
         for (&id, tick) in ids.iter().zip(&self.ticks) {
-            let transaction_id = match tick {
-                Tick::Run { scheduled_time: Some(time) } => lineage::scheduled_id(id, time),
-                _ => id.to_string(),
+            let start = match tick {
+                Tick::Run { scheduled_time: Some(time) } => TaskStart::Scheduled(time.as_str().into()),
+                _ => TaskStart::Other,
             };
-            let (work, mut stored) =
-                self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone(), transaction_id);
+            let (work, mut stored) = self.invoker.draft_task(&self.caller, &self.app, id, self.task.clone(), &start);
             match tick {
                 Tick::Run { .. } => {
                     if let Incarnation::CreatedAt(revision) = self.incarnation {

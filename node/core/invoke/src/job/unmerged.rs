@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use protocol::{RawJson, command::AcceptedWork};
+use protocol::{
+    RawJson,
+    call::{ActionCall, Arguments},
+};
 use whisp_entities::{arguments::ArgumentsError, resolved::ResolvedAction};
 
 use super::is_unchanged;
@@ -14,7 +17,7 @@ pub(crate) struct Unmerged {
     /// The action whose parameters the work has now.
     merged: Option<Arc<ResolvedAction>>,
     /// The arguments and init parameters of the work before that, if they differ.
-    own: Option<(String, Vec<(String, String)>)>,
+    own: Option<(Arguments, Vec<(String, String)>)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,13 +34,13 @@ impl Unmerged {
     }
 
     /// The arguments of `work` without any parameters of its action.
-    pub fn own_arguments<'a>(&'a self, work: &'a AcceptedWork) -> &'a str {
+    pub fn own_arguments<'a>(&'a self, work: &'a ActionCall) -> &'a Arguments {
         self.own.as_ref().map_or(&work.arguments, |(arguments, _)| arguments)
     }
 
     pub fn merge(
         &mut self,
-        work: &mut AcceptedWork,
+        work: &mut ActionCall,
         action: &Arc<ResolvedAction>,
         expands: bool,
     ) -> Result<(), ArgumentsError> {
@@ -57,7 +60,7 @@ impl Unmerged {
         };
         if let Some(merged) = merged {
             let init_env = [work.init_env.clone(), merged.init_env].concat();
-            let arguments = std::mem::replace(&mut work.arguments, merged.run.as_str().to_owned());
+            let arguments = std::mem::replace(&mut work.arguments, (&merged.run).into());
             self.own = Some((arguments, std::mem::replace(&mut work.init_env, init_env)));
         }
         self.merged = Some(Arc::clone(action));

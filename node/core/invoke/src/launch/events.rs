@@ -159,7 +159,7 @@ impl AppEvents {
         let name = action.action.fqn();
         let mut table = self.table.lock();
         let versions = table.apps.entry(name.clone()).or_default();
-        versions.entry(action.revision.unpinned()).or_default().merge(summary);
+        versions.entry(action.revision).or_default().merge(summary);
         table.changed.insert(name);
         self.wake.notify_one();
     }

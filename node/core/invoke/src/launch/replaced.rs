@@ -29,7 +29,7 @@ pub(crate) async fn is_replaced(context: &Context, key: &PoolId) -> bool {
         Err(_) => return false,
     };
     let mut versions = iter::once(&newest).chain(newest.stable_version());
-    let Some(version) = versions.find(|version| version.revision.unpinned() == key.revision) else { return true };
+    let Some(version) = versions.find(|version| version.revision == key.revision) else { return true };
     api_key::pool_environment(version, &api_key::variables(&context.keys, &owner, version)) != key.environment
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn abandoned(context: &Context, key: &PoolId) {
         match context.entities.action(&key.action, None).await {
             Ok(None) => return,
             Ok(Some(newest)) if newest.revision == key.revision => is_candidate = newest.is_in_rollout(),
-            Ok(Some(newest)) => match newest.serving().map(|serving| serving.revision.unpinned()) {
+            Ok(Some(newest)) => match newest.serving().map(|serving| serving.revision) {
                 Some(serving) if serving == key.revision => is_candidate = false,
                 Some(serving) if serving.0 > key.revision.0 && !is_candidate => {}
                 _ => return,

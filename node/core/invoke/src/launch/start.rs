@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 use protocol::{
     ActivationId,
     app::{App, Base, Form, processes::WEB},
-    command::AcceptedWork,
+    call::ActionCall,
 };
 use whisp_base::task;
 use whisp_containers::{
@@ -47,7 +47,7 @@ impl Launcher {
     /// Returns once the server is ready for requests. After an error the lease must be dropped.
     pub async fn start_server(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &ResolvedAction,
         lease: &mut Lease,
     ) -> Result<(), Failure> {
@@ -85,7 +85,7 @@ impl Launcher {
     /// Returns once `server` listens, and has passed the app's probe if it has one.
     pub async fn launch_server(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &ResolvedAction,
         lease: &mut Lease,
         server: &Arc<AppServer>,
@@ -102,7 +102,7 @@ impl Launcher {
     /// Spawns `command` in the leased container. Hold the lease while the command runs, and then drop it.
     pub async fn start_command(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &ResolvedAction,
         lease: &mut Lease,
         command: AppCommand<'_>,
@@ -121,7 +121,7 @@ impl Launcher {
     /// Gives the container its code and credentials. Returns what to launch, and the log of `process`.
     async fn prepare(
         &self,
-        work: &AcceptedWork,
+        work: &ActionCall,
         action: &ResolvedAction,
         lease: &mut Lease,
         process: &str,
@@ -222,7 +222,7 @@ async fn prepare_code(context: &Context, action: &ResolvedAction, server: &AppSe
 
 fn environment(
     context: &Context,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
 ) -> Result<Vec<(String, String)>, CreateError> {
     let mut env =

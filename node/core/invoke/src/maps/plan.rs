@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use protocol::{
-    ActivationId, FullyQualifiedName, RawJson, TransactionId,
-    command::AcceptedWork,
+    ActivationId, FullyQualifiedName, RawJson,
+    call::{ActionCall, CallChain, Lineage, Version},
     envelope::{Input, Work},
     hold::HeldVersion,
     identity::Identity,
@@ -31,9 +31,7 @@ use super::{
 };
 use crate::{
     backlog::{Backlog, record_if_lost},
-    call_chain::CallChain,
     context::Context,
-    lineage::Lineage,
 };
 
 /// How many maps may be nested, each started by an item of the one before.
@@ -48,7 +46,7 @@ pub struct Requester {
     pub identity: Arc<Identity>,
     pub role: Role,
     /// With the request's call chain.
-    pub transaction_id: TransactionId,
+    pub lineage: Lineage,
     pub extra_logging: bool,
 }
 
@@ -61,29 +59,15 @@ pub(super) struct Planner {
 impl Requester {
     /// The number of maps that the request comes from within.
     pub fn map_depth(&self) -> u8 {
-        Lineage::decode(&self.transaction_id.0).chain.map_depth
+        self.lineage.chain.map_depth
     }
 
     /// A call of `action` from within `depth` maps. It has the id of its `map`, to which the sealed parameters are bound.
-    fn call(&self, map: ActivationId, action: &ResolvedAction, depth: u8) -> AcceptedWork {
-        let lineage = Lineage::decode(&self.transaction_id.0);
+    fn call(&self, map: ActivationId, action: &ResolvedAction, depth: u8) -> ActionCall {
         let mut chain = CallChain::in_maps(depth);
-        chain.parentage.clone_from(&lineage.chain.parentage);
-        AcceptedWork {
-            activation_id: map,
-            action: action.action.fqn(),
-            binding: action.binding.clone(),
-            revision: action.revision,
-            subject: self.identity.subject.clone(),
-            namespace: self.identity.namespace.clone(),
-            key_uuid: self.identity.uuid.clone(),
-            transaction_id: lineage.with_chain(chain).encode().into_owned(),
-            arguments: String::new(),
-            init_env: Vec::new(),
-            cause: None,
-            received_ms: clock::unix_ms(),
-            extra_logging: self.extra_logging,
-        }
+        chain.parentage.clone_from(&self.lineage.chain.parentage);
+        let call = action.call(map, (&*self.identity).into(), self.lineage.clone().with_chain(chain));
+        ActionCall { received_ms: clock::unix_ms(), extra_logging: self.extra_logging, ..call }
     }
 }
 
@@ -180,7 +164,8 @@ impl Planner {
         parameters: Option<&RawJson>,
     ) -> Result<NewRun, EntityError> {
         let call = requester.call(id, action, requester.map_depth().saturating_add(1));
-        let item = template(&AcceptedWork { revision: held.revision.pinned(), cause: Some(id), ..call }, action, None);
+        let item =
+            template(&ActionCall { version: Version::Pinned(held.revision), cause: Some(id), ..call }, action, None);
         let then = match &options.then {
             Some(name) => Some(self.then_template(requester, id, name).await?),
             None => None,
@@ -219,7 +204,7 @@ fn corrupted() -> EntityError {
     EntityError::Corrupted(messages::CORRUPTED.to_owned())
 }
 
-fn template(call: &AcceptedWork, action: &ResolvedAction, terms: Option<RetryTerms>) -> WorkTemplate {
+fn template(call: &ActionCall, action: &ResolvedAction, terms: Option<RetryTerms>) -> WorkTemplate {
     let work = Work::new(call, Input::Map { parameters: None, arguments: String::new() }, None);
     WorkTemplate { terms, work, if_lost: record_if_lost(call, Some(action), call.received_ms) }
 }

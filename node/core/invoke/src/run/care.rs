@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use protocol::{Activation, ActivationStatus, ByteSize, command::AcceptedWork};
+use protocol::{Activation, ActivationStatus, ByteSize, call::ActionCall};
 use whisp_containers::{Lease, app::OutputSink};
 use whisp_entities::resolved::ResolvedAction;
 
@@ -15,7 +15,7 @@ use crate::{
 const IDLE_PROCESS: &str = "idle";
 
 /// Begins to look after the container that has just been initialized for `work`.
-pub(super) async fn begin(context: &Context, work: &AcceptedWork, action: &ResolvedAction, lease: &mut Lease) {
+pub(super) async fn begin(context: &Context, work: &ActionCall, action: &ResolvedAction, lease: &mut Lease) {
     if lease.is_unpooled() {
         return;
     }
@@ -26,7 +26,7 @@ pub(super) async fn begin(context: &Context, work: &AcceptedWork, action: &Resol
 }
 
 /// Opens the action's log with the first line, because most containers write none.
-fn idle_output(context: &Context, work: &AcceptedWork, action: &ResolvedAction, generation: u64) -> OutputSink {
+fn idle_output(context: &Context, work: &ActionCall, action: &ResolvedAction, generation: u64) -> OutputSink {
     let Some(logs) = context.logs.clone() else { return Box::new(|_, _| {}) };
     let (entities, generations) = (context.entities.clone(), context.generations.clone());
     let (keys, namespace) = (Arc::clone(&context.keys), work.namespace.clone());

@@ -7,7 +7,7 @@ use protocol::{
     ActivationStatus,
     action_proxy::{Init, InitCode},
     activation::Response,
-    command::AcceptedWork,
+    call::ActionCall,
     messages,
 };
 use whisp_base::clock;
@@ -31,7 +31,6 @@ use crate::{
     context::Context,
     job::failure,
     launch::Launcher,
-    lineage::Lineage,
     logs::mask::{mask_call_keys, mask_function_output},
     web,
 };
@@ -40,7 +39,7 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(super) struct Start<'a> {
     pub context: &'a Context,
-    pub work: &'a AcceptedWork,
+    pub work: &'a ActionCall,
     pub action: &'a ResolvedAction,
     pub api_key: Option<&'a str>,
 }
@@ -178,7 +177,7 @@ fn ignored_variables(lease: &Lease, action: &ResolvedAction, env: &[(String, Str
 /// Initializes a container without running an activation. An error is the reason, shortened for the log.
 pub(crate) async fn warm_up(
     launcher: &Launcher,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
     lease: &mut Lease,
 ) -> Result<(), String> {
@@ -208,7 +207,7 @@ pub(crate) enum InitFailure {
 /// Initializes a function's container without running an activation. Returns the node's lines for the log.
 pub(crate) async fn load(
     context: &Context,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
     lease: &mut Lease,
 ) -> Result<Vec<String>, InitFailure> {
@@ -240,7 +239,7 @@ enum Code {
 /// activation's response.
 async fn code(
     context: &Context,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
     lease: &mut Lease,
     env: &mut Vec<(String, String)>,
@@ -296,14 +295,14 @@ async fn code(
     }
 }
 
-fn body(work: &AcceptedWork, action: &ResolvedAction, code: Code, mut env: Vec<(String, String)>) -> String {
+fn body(work: &ActionCall, action: &ResolvedAction, code: Code, mut env: Vec<(String, String)>) -> String {
     let stored = &action.action;
     let mut context = |name: &str, value: String| env.push((name.to_owned(), value));
     context("__OW_NAMESPACE", work.namespace.to_string());
     context("__OW_ACTION_NAME", action.full_name.clone());
     context("__OW_ACTION_VERSION", action.version.clone());
     context("__OW_ACTIVATION_ID", work.activation_id.to_string());
-    context("__OW_TRANSACTION_ID", Lineage::of(work).id.to_owned());
+    context("__OW_TRANSACTION_ID", work.lineage.id().to_string());
     context("__OW_DEADLINE", (clock::system_ms() + u64::from(stored.limits.timeout_ms)).to_string());
     if web::Rules::of(stored) == web::Rules::Strict {
         context(web::STRICT_VARIABLE, "true".to_owned());

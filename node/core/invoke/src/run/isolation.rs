@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, ActivationStatus,
-    command::AcceptedWork,
+    call::ActionCall,
     map::isolation::{Isolation, NEEDS_ISOLATION},
 };
 use whisp_containers::StartKind;
 
 use super::Used;
-use crate::lineage::Lineage;
 
 /// The terms for the container of an item or step.
 #[derive(Clone, Copy)]
@@ -26,9 +25,9 @@ pub(super) enum ItemContainer {
 
 impl Used {
     /// Notes that the container has run `work`, which is an item of a map or a step of one.
-    pub fn note_item(&mut self, work: &AcceptedWork) {
+    pub fn note_item(&mut self, work: &ActionCall) {
         let Some(lease) = &self.lease else { return };
-        self.item_container = match Lineage::isolation(work) {
+        self.item_container = match work.lineage.chain.isolation {
             Some(Isolation::Fresh) => Some(ItemContainer::SingleUse),
             _ if self.is_killed || self.has_failed_to_start() => None,
             _ if lease.is_shared() => Some(ItemContainer::Used(Isolation::Unshared)),

@@ -1,6 +1,6 @@
 //! The response of an activation that gets no container.
 
-use protocol::{ActivationStatus, activation::Response, command::AcceptedWork, messages};
+use protocol::{ActivationStatus, activation::Response, call::ActionCall, messages};
 use whisp_admin_api::Audience;
 use whisp_containers::{AcquireError, backend::CreateError};
 use whisp_entities::resolved::ResolvedAction;
@@ -11,7 +11,7 @@ use crate::job::{failure, pool_spec};
 /// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
 pub(crate) fn no_container(
     shortages: &Shortages,
-    work: &AcceptedWork,
+    work: &ActionCall,
     action: &ResolvedAction,
     error: &AcquireError,
 ) -> Option<Response> {

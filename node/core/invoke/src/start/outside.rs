@@ -1,10 +1,10 @@
 //! Checks input from outside against the action as it is now. The action may have been created or changed since the input
 //! was admitted, and a conductor's components were not known then.
 
-use protocol::messages;
+use protocol::{call::Sender, messages};
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::{call_chain::Sender, flow::OutsideNames, job::Job, lineage::Lineage};
+use crate::{flow::OutsideNames, job::Job};
 
 const RESULT_SETS_VARIABLE: &str =
     "The previous step's result names a variable of this action. After a web request or an event, it cannot set one.";
@@ -19,7 +19,7 @@ pub(super) fn check_names(job: &Job, action: &ResolvedAction) -> Result<(), &'st
     let names = match (&job.flow, &job.trigger_parameters, &job.unmerged) {
         (Some(flow), ..) => OutsideNames::of_step(&job.work, flow),
         (None, Some(parameters), Some(unmerged)) => {
-            OutsideNames::of_fire(unmerged.own_arguments(&job.work), parameters, Lineage::sender(&job.work))
+            OutsideNames::of_fire(unmerged.own_arguments(&job.work), parameters, job.work.sender())
         }
         (None, ..) => return Ok(()),
     };
@@ -32,8 +32,8 @@ pub(super) fn check_variables(job: &Job) -> Result<(), &'static str> {
     let work = &job.work;
     match &job.flow {
         _ if work.init_env.is_empty() => Ok(()),
-        Some(flow) if flow.steps > 1 && Lineage::sender(work) != Sender::Member => Err(RESULT_SETS_VARIABLE),
-        None if Lineage::of(work).chain.accepted_web_call.is_some() => Err(messages::FINAL_PARAMETERS),
+        Some(flow) if flow.steps > 1 && work.sender() != Sender::Member => Err(RESULT_SETS_VARIABLE),
+        None if work.lineage.chain.accepted_web_call.is_some() => Err(messages::FINAL_PARAMETERS),
         _ => Ok(()),
     }
 }

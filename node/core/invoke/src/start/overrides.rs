@@ -2,7 +2,7 @@
 
 use protocol::{
     RawJson,
-    command::AcceptedWork,
+    call::{ActionCall, Sender},
     json::{Members, ObjectWriter},
 };
 use whisp_entities::{
@@ -10,7 +10,7 @@ use whisp_entities::{
     resolved::ResolvedAction,
 };
 
-use crate::{call_chain::Sender, flow::OutsideNames, job::Job, lineage::Lineage};
+use crate::{flow::OutsideNames, job::Job};
 
 /// Checks `job`, whose arguments are merged with the parameters of `action`, unless it `expands` into a flow.
 pub(super) fn check(
@@ -35,8 +35,8 @@ pub(super) fn check(
 }
 
 /// Whether the sender of `work` may not read the parameters of the invoking namespace.
-pub(super) fn is_restricted(work: &AcceptedWork, may_read_parameters: impl FnOnce() -> bool) -> bool {
-    Lineage::sender(work) != Sender::Member || Lineage::is_accepted_web_call(work) || !may_read_parameters()
+pub(super) fn is_restricted(work: &ActionCall, may_read_parameters: impl FnOnce() -> bool) -> bool {
+    work.sender() != Sender::Member || work.is_accepted_web_call() || !may_read_parameters()
 }
 
 /// What a trigger's parameters have added to the input of `job`.

@@ -1,4 +1,8 @@
-use protocol::{entity::Parameters, envelope::UNRESOLVED, limits::SystemLimits};
+use protocol::{
+    call::{Sender, Version},
+    entity::Parameters,
+    limits::SystemLimits,
+};
 
 use super::*;
 use crate::job::{
@@ -18,7 +22,7 @@ fn facts(caller: Standing, action: &Arc<ResolvedAction>) -> Facts {
 }
 
 fn job(origin: Option<Origin>) -> Job {
-    let work = AcceptedWork { arguments: r#"{"own":1}"#.into(), ..work() };
+    let work = ActionCall { arguments: r#"{"own":1}"#.into(), ..work() };
     Job { unmerged: origin.map(Unmerged::new), ..Job::new(work, None) }
 }
 
@@ -65,19 +69,19 @@ fn only_a_rule_is_checked_against_final_parameters_again() {
 #[test]
 fn waiting_input_from_outside_sets_no_variable_that_was_added_since() {
     let (before, after) = (action(r#"[{"key":"a","value":1}]"#), action(r#"[{"key":"own","value":0,"init":true}]"#));
-    let web_call = format!("web{}", work().activation_id);
-    for (chain, trigger_parameters, is_refused) in [
-        ("outsider", Some("{}"), true),
-        ("outsider", Some(r#"{"own":1}"#), false),
-        ("member", Some("{}"), false),
-        (&*web_call, None, true),
+    for (sender, trigger_parameters, is_refused) in [
+        (Some(Sender::Outsider), Some("{}"), true),
+        (Some(Sender::Outsider), Some(r#"{"own":1}"#), false),
+        (Some(Sender::Member), Some("{}"), false),
+        (None, None, true),
     ] {
         let mut job = job(Some(if trigger_parameters.is_some() { Origin::Rule } else { Origin::Attempt }));
-        job.work.transaction_id = format!("t~whisp~{chain}");
+        job.work.lineage.chain.sender = sender;
+        job.work.lineage.chain.accepted_web_call = sender.is_none().then_some(job.work.activation_id);
         job.trigger_parameters = trigger_parameters.map(protocol::RawJson::checked);
         assert_eq!(outcome(decide(&mut job, facts(Standing::Active, &before))), "run");
         let outcome = outcome(decide(&mut job, facts(Standing::Active, &after)));
-        assert_eq!(outcome.contains(messages::FINAL_PARAMETERS), is_refused, "{chain}: {outcome}");
+        assert_eq!(outcome.contains(messages::FINAL_PARAMETERS), is_refused, "{sender:?}: {outcome}");
     }
 }
 
@@ -100,8 +104,8 @@ fn an_action_that_became_a_sequence_runs_only_work_that_has_its_own_input() {
 #[test]
 fn an_unresolved_step_runs_the_action_that_it_finds() {
     let mut step = job(Some(Origin::Attempt));
-    (step.work.revision, step.work.action) =
-        (UNRESOLVED, protocol::FullyQualifiedName::parse("guest/bound/a").unwrap());
+    (step.work.version, step.work.action) =
+        (Version::Unresolved, protocol::FullyQualifiedName::parse("guest/bound/a").unwrap());
     assert_eq!(outcome(decide(&mut step, facts(Standing::Active, &action("[]")))), "run");
-    assert_eq!((step.work.action, step.work.revision), (work().action, work().revision));
+    assert_eq!((step.work.action, step.work.version), (work().action, work().version));
 }

@@ -6,7 +6,7 @@ use protocol::{
     Activation, ActivationStatus, ByteSize, RawJson,
     activation::Response,
     app::processes::RUN,
-    command::AcceptedWork,
+    call::{ActionCall, TaskStart},
     level::FeatureLevel,
     messages,
     task::{Task, annotation},
@@ -32,7 +32,6 @@ use crate::{
     context::{ActiveGuard, Context},
     job::Job,
     launch::{AppCommand, Failure, FailureKind, Launcher},
-    lineage::Lineage,
 };
 
 /// How often a running task checks that its app and its user still exist.
@@ -91,7 +90,8 @@ pub(crate) async fn run(
         process: task.process.clone(),
         ends_by_ms: start_ms + task.timeout_ms + app.processes.stop_grace().as_millis() as u64,
     };
-    let registration = tasks.register(running, TaskOutput::open(has_caller.then(|| work.key_uuid.clone())));
+    let registration =
+        tasks.register(running, TaskOutput::open(work.principal.key_uuid().filter(|_| has_caller).map(str::to_owned)));
     let active = context.active.register(work, None, app);
     active.start(start_ms);
     let (output, app_deleted) = (registration.output.clone(), registration.app_deleted.clone());
@@ -141,9 +141,10 @@ impl TaskRun<'_> {
         let owner = keys.owner(&self.job.work.namespace).ok().flatten();
         let owner = owner.ok_or_else(|| Failure::new(FailureKind::DidNotStart, messages::NAMESPACE_BLACKLISTED))?;
         let mut init_env = api_key::variables(keys, &owner, self.app);
-        let scheduled_time = Lineage::of(&self.job.work).scheduled_time();
-        init_env.extend(scheduled_time.map(|time| ("WHISP_SCHEDULED_TIME".to_owned(), time.to_owned())));
-        let work = AcceptedWork { init_env, ..self.job.work.clone() };
+        if let TaskStart::Scheduled(time) = self.job.work.lineage.task_start() {
+            init_env.push(("WHISP_SCHEDULED_TIME".to_owned(), time.to_string()));
+        }
+        let work = ActionCall { init_env, ..self.job.work.clone() };
         let Task { process, command, .. } = self.task;
         let command = AppCommand { process, command, task: Some(work.activation_id), tee: Some(self.output.tee()) };
         self.launcher.start_command(&work, self.app, lease, command).await
@@ -188,7 +189,7 @@ impl TaskRun<'_> {
             sleep(CHECK_INTERVAL).await;
             // A deletion is not observed if it precedes the registration, or arrives in a snapshot.
             let incarnation = Incarnation::read(&context.entities, &work.action).await;
-            if incarnation.is_ok_and(|current| !current.includes(work.revision)) {
+            if incarnation.is_ok_and(|current| !current.has(work.version)) {
                 return StopReason::AppDeleted;
             }
             let standing = context.keys.standing(work, self.job.invoked_ms).await;
@@ -201,7 +202,7 @@ impl TaskRun<'_> {
     /// Whether the task has failed, and its client is there to see that.
     async fn is_attended_failure(&self, response: &Response) -> bool {
         let has_failed = response.status != ActivationStatus::Success && !response.is_cancelled();
-        if !has_failed || !Lineage::of(&self.job.work).is_interactive() {
+        if !has_failed || *self.job.work.lineage.task_start() != TaskStart::Interactive {
             return false;
         }
         tokio::select! {

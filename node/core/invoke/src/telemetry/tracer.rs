@@ -12,15 +12,15 @@ use opentelemetry::{
     trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState},
 };
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
-use protocol::{Activation, ActivationStatus, trace::TraceContext};
+use protocol::{
+    Activation, ActivationStatus,
+    call::{FaasTrigger, Lineage, TraceOrigin},
+    trace::TraceContext,
+};
 use whisp_base::clock;
 
 use super::export::{Exporter, SpanCounts};
-use crate::{
-    config::Tracing,
-    lineage::Lineage,
-    trace_origin::{FaasTrigger, TraceOrigin},
-};
+use crate::config::Tracing;
 
 /// Clients choose transaction IDs, so spans hold only the beginning of a long one.
 const MAX_TRANSACTION_ID_CHARS: usize = 128;
@@ -84,7 +84,7 @@ impl Tracer {
     }
 
     /// Records the span of an activation that has just ended.
-    pub fn activation(&self, lineage: &Lineage<'_>, record: &Activation) {
+    pub fn activation(&self, lineage: &Lineage, record: &Activation) {
         let Some(context) = lineage.trace.filter(|context| context.sampled) else { return };
         let parent = record.cause.map_or(context, |cause| context.inside(cause));
         let text = |name| record.annotations.get(name).and_then(|value| value.read::<String>().ok());
@@ -111,7 +111,7 @@ impl Tracer {
             KeyValue::new("whisp.namespace", record.namespace.to_string()),
             KeyValue::new("whisp.kind", kind.unwrap_or_else(|| "trigger".to_owned())),
             KeyValue::new("whisp.status", status.as_str()),
-            transaction_attribute(lineage.id),
+            transaction_attribute(&lineage.id().0),
         ];
         let times = [("whisp.wait_ms", wait_ms), ("whisp.init_ms", init_ms), ("whisp.duration_ms", record.duration_ms)];
         data.attributes.extend(times.into_iter().filter_map(|(name, ms)| Some(KeyValue::new(name, ms? as i64))));

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use protocol::{
     EntityName, annotations,
-    command::AcceptedWork,
+    call::ActionCall,
     incident::{
         IncidentKey, IncidentKind,
         threshold::FailureThreshold,
@@ -46,7 +46,7 @@ impl CalledAction {
         Self { namespace: caller.clone(), name }
     }
 
-    pub fn of_work(work: &AcceptedWork, filter_name: &Arc<str>) -> Self {
+    pub fn of_work(work: &ActionCall, filter_name: &Arc<str>) -> Self {
         let is_own = work.binding.is_some() || work.action.path.namespace == work.namespace;
         let name = if is_own { Arc::clone(filter_name) } else { format!("/{}", work.action).into() };
         Self { namespace: work.namespace.clone(), name }

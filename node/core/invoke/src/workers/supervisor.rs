@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use protocol::{
     EntityName,
-    command::AcceptedWork,
+    call::ActionCall,
     usage::{DAY_MS, Totals, UsageKey},
 };
 use tokio::time::{sleep, timeout};
@@ -55,7 +55,7 @@ enum RunEnd {
 /// What all workers of an app run with. They are replaced when the key of `pool` changes.
 pub(crate) struct WorkerSpec {
     pub action: Arc<ResolvedAction>,
-    pub work: AcceptedWork,
+    pub work: ActionCall,
     pub pool: PoolSpec,
 }
 

@@ -19,10 +19,11 @@ use std::{
 use super::{Admission, limiters::DEADLOCK_TIMEOUT};
 use crate::{
     held::Share,
-    queue::{Effect, Origin, ParentId, ParentLink, Pool, PoolHandle, Refusal, Ticket, Total},
+    queue::{Effect, Origin, ParentLink, Pool, PoolHandle, Refusal, Ticket, Total},
     spec::{PoolSpec, WaitCause},
     workload::Workload,
 };
+use protocol::call::ParentId;
 
 /// Admission has considered a call that has been queued for this long.
 const SETTLE_TIME: Duration = Duration::from_millis(100);

@@ -16,10 +16,11 @@ use crate::{
     cpu_meter::CpuLap,
     held::{ContainerId, Held, Share, StartKind},
     logs::{IdleLog, OutputSink},
-    queue::{LeaseEnd, Observation, Parentage, Pool, Released},
+    queue::{LeaseEnd, Observation, Pool, Released},
     runtime::proxy_client::ProxyConnection,
     template::TemplatePermit,
 };
+use protocol::call::Parentage;
 
 /// A shorter call is too short for a container's resources to change much.
 const QUICK_CALL: Duration = Duration::from_millis(2);

@@ -13,8 +13,9 @@ use super::{ActionQueue, PoolRef, Pools};
 use crate::{
     backend::{Container, ForkSockets},
     held::ContainerId,
-    queue::{ParentId, Parentage, PoolHandle},
+    queue::PoolHandle,
 };
+use protocol::call::{ParentId, Parentage};
 
 /// Maps each source address to the containers that have had it last. The containers' subnet bounds the size of the map.
 #[derive(Default)]

@@ -13,11 +13,12 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Parentage, Turn, cpu_use::CpuTrace, parents::RunningParent};
+use super::{Turn, cpu_use::CpuTrace, parents::RunningParent};
 use crate::{
     cpu_meter::CpuMeter,
     held::{ContainerId, Held, Idle},
 };
+use protocol::call::Parentage;
 
 #[derive(Debug)]
 pub(crate) enum Container<C> {

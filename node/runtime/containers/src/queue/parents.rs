@@ -3,36 +3,19 @@
 //! A parent holds its container while it waits, so its children must go before further parents. A blocking call is always
 //! a child. A non-blocking call is one only while its parent runs, which may be polling for the result. Otherwise an action
 //! that keeps invoking itself would stay ahead of all other work. For the same reason, a chain of such calls is interrupted
-//! at [`MAX_DETACHED_DEPTH`].
+//! by [`Parentage::detach`].
 
-use std::{collections::HashSet, num::NonZeroU64, sync::Arc};
+use std::{collections::HashSet, sync::Arc};
 
 use parking_lot::Mutex;
-use protocol::FullyQualifiedName;
+use protocol::{
+    FullyQualifiedName,
+    call::{MAX_WAITING_ACTIONS, ParentId, Parentage},
+};
 use whisp_base::stable_hash::StableHasher;
 
 /// Calls with more activations above them count as this deep, which bounds the reserves for children.
 pub(crate) const MAX_DEPTH: u8 = 15;
-/// A non-blocking call that would be deeper does not count as a child. The activations above it overlap in time, but
-/// are unlikely to be all waiting for each other.
-const MAX_DETACHED_DEPTH: u8 = 8;
-/// A longer cycle of actions is not recognized as a recursion.
-pub const MAX_WAITING_ACTIONS: usize = 16;
-
-/// Identifies a running parent. It is random, so it means nothing to another node or after a restart.
-pub type ParentId = NonZeroU64;
-
-/// What a call knows about the activations above it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Parentage {
-    /// The number of running activations above the call, up to [`MAX_DEPTH`].
-    pub depth: u8,
-    pub parent: Option<ParentId>,
-    /// The number of activations that wait for the call, each for the next.
-    pub waiting: u16,
-    /// The hashes of the waiting activations' actions without repetitions, the nearest first.
-    pub waiting_actions: Vec<u32>,
-}
 
 /// The part of a [`Parentage`] that a queue keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,36 +26,24 @@ pub struct ParentLink {
     pub is_recursive: bool,
 }
 
-impl Parentage {
-    /// Notes that nobody waits for the call.
-    pub fn detach(&mut self) {
-        self.waiting = 0;
-        self.waiting_actions.clear();
-        if self.depth > MAX_DETACHED_DEPTH {
-            *self = Self::default();
-        }
-    }
-
-    pub fn link_to(&self, called: &FullyQualifiedName) -> Option<ParentLink> {
-        let (id, actions) = (self.parent?, &self.waiting_actions);
-        let has_repetition = actions.len() < usize::from(self.waiting).min(MAX_WAITING_ACTIONS);
+impl ParentLink {
+    /// `None` if the call of the action `called` has no parent.
+    pub fn new(parentage: &Parentage, called: &FullyQualifiedName) -> Option<Self> {
+        let (id, actions) = (parentage.parent?, &parentage.waiting_actions);
+        let has_repetition = actions.len() < usize::from(parentage.waiting).min(MAX_WAITING_ACTIONS);
         let is_recursive = has_repetition || actions.contains(&hash(called));
-        Some(ParentLink { id, is_waiting: self.waiting > 0, is_recursive })
+        Some(Self { id, is_waiting: parentage.waiting > 0, is_recursive })
     }
+}
 
-    /// The parentage of a blocking call by `parent`, which is an activation of `action` at `depth` and has this parentage.
-    pub(super) fn of_child(mut self, parent: ParentId, action: &FullyQualifiedName, depth: u8) -> Self {
-        let own = hash(action);
-        self.waiting_actions.retain(|other| *other != own);
-        self.waiting_actions.insert(0, own);
-        self.waiting_actions.truncate(MAX_WAITING_ACTIONS);
-        Self {
-            depth: (depth + 1).min(MAX_DEPTH),
-            parent: Some(parent),
-            waiting: self.waiting.saturating_add(1),
-            ..self
-        }
-    }
+/// The parentage of a blocking call by `parent`, which is an activation of `action` at `depth` with the parentage `above`.
+pub(super) fn of_child(mut above: Parentage, parent: ParentId, action: &FullyQualifiedName, depth: u8) -> Parentage {
+    let own = hash(action);
+    above.waiting_actions.retain(|other| *other != own);
+    above.waiting_actions.insert(0, own);
+    above.waiting_actions.truncate(MAX_WAITING_ACTIONS);
+    let (depth, waiting) = ((depth + 1).min(MAX_DEPTH), above.waiting.saturating_add(1));
+    Parentage { depth, parent: Some(parent), waiting, ..above }
 }
 
 fn hash(action: &FullyQualifiedName) -> u32 {

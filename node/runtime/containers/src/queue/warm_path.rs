@@ -8,12 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Container, Effect, Left, MAX_DEPTH, Observation, Parentage, Pool, Sharing, Turn, cpu_use::CpuTrace};
+use super::{Container, Effect, Left, MAX_DEPTH, Observation, Pool, Sharing, Turn, cpu_use::CpuTrace, parents};
 use crate::{
     cpu_meter::CpuMeter,
     held::{ContainerId, Held, Idle, Share, StartKind},
     workload::Workload,
 };
+use protocol::call::Parentage;
 
 /// A thread prefers its own container to one that was used up to this much later. Older ones are left to be paused.
 const AFFINITY: Duration = Duration::from_millis(10);
@@ -199,6 +200,6 @@ impl<C, W> Pool<C, W> {
         }
         let id = leased.as_parent.get_or_insert_with(|| parents.register()).id;
         self.terms.may_call = true;
-        Some(own.unwrap_or_default().of_child(id, &self.spec.id.action, leased.depth))
+        Some(parents::of_child(own.unwrap_or_default(), id, &self.spec.id.action, leased.depth))
     }
 }

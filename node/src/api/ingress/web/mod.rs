@@ -341,7 +341,7 @@ impl WebCall<'_> {
         if bytes > MAX_ARGUMENTS {
             return Err(ApiError::too_large("Request as JSON", bytes as u64, ByteSize(MAX_ARGUMENTS as u64)));
         }
-        let transaction_id = crate::api::request::ordered_calls::with_call_chain(
+        let lineage = crate::api::request::ordered_calls::lineage(
             &self.state.invoker,
             self.request,
             self.transaction,
@@ -350,12 +350,12 @@ impl WebCall<'_> {
         )
         .await?;
         let invocation = arguments.map(|arguments| Invocation {
-            identity: self.state.invoker.namespace_caller(&target.owner),
+            caller: self.state.invoker.namespace_caller(&target.owner),
             action: target.action.clone(),
             arguments: arguments.run,
             init_env: arguments.init_env,
             blocking: Some(MAX_WAIT),
-            transaction_id,
+            lineage,
             received_ms: self.received_ms,
             extra_logging: extract::extra_logging(self.request),
         });

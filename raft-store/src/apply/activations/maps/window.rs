@@ -181,7 +181,7 @@ impl<S: State> MapEditor<'_, S> {
         let delivery = Delivery { owner: self.next_owner(owner), due_ms: 0, attempt: item.losses };
         let mut template = self.template.item.clone();
         if let Some(isolation) = isolation {
-            isolation.append_to(&mut template.work.transaction_id);
+            template.work.lineage.isolate(isolation);
         }
         let id = self.accept(template, Input::Item { terms, arguments }, delivery)?;
         apply::put::<MapWindows>(self.state, &(self.map.id, id), &WindowItem { item, bytes });

@@ -165,8 +165,8 @@ impl Entities {
         let reusable = pending.reusable(cache_use);
         let prepared = builder.prepare(permit, request, log).await?;
         java.begin(&prepared)?;
-        let for_old_nodes = request.settings.for_old_nodes;
-        let digest = digests.of(&json!([hex::encode(source_sha256), for_old_nodes, prepared.build_inputs()]));
+        // The constant is part of every stored digest.
+        let digest = digests.of(&json!([hex::encode(source_sha256), false, prepared.build_inputs()]));
 
         let checked = checked.as_ref().and_then(|checked| checked_output(checked, &digest));
         let reuses_check = checked.is_some();
@@ -179,8 +179,7 @@ impl Entities {
         } else {
             let key = digests.of(&prepared.install_inputs());
             let stored = self.stored_layer(replaced.as_ref().and_then(|(_, record)| record.layer.clone()), &key).await;
-            let layering =
-                (!for_old_nodes).then_some(Layering { key, stored, reinstall: cache_use == CacheUse::Replace });
+            let layering = Some(Layering { key, stored, reinstall: cache_use == CacheUse::Replace });
             let built = builder.execute(permit, &prepared, layering, log).await;
             let mut output = built.map_err(|error| with_diagnostic(error, &request.kind))?;
             if let Some(source) = &request.files {
@@ -251,17 +250,16 @@ fn checked_output(checked: &ResolvedAction, digest: &str) -> Option<BuildOutput>
 
 fn record_of(digest: String, request: &BuildRequest, prepared: &PreparedBuild, output: &BuildOutput) -> BuildRecord {
     let (source_size, binary) = (request.source.len(), !request.settings.is_single_file);
-    let record = BuildRecord { digest, source_size, binary, size: output.code.len(), ..BuildRecord::default() };
-    // Nodes of release 0.3.0 would ignore the rest, and a version must run alike on all nodes.
-    if request.settings.for_old_nodes {
-        return record;
-    }
     BuildRecord {
+        digest,
+        source_size,
+        binary,
+        size: output.code.len(),
         layer: output.layer.clone(),
         toolchains: prepared.toolchains.pins(),
         env: prepared.plan.run_env.clone(),
         path: prepared.plan.path.clone(),
-        ..record
+        ..BuildRecord::default()
     }
 }
 

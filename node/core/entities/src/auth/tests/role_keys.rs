@@ -1,6 +1,9 @@
 //! Named keys against a real store.
 
-use protocol::{ActivationId, FullyQualifiedName, Revision, command::AcceptedWork};
+use protocol::{
+    ActivationId, FullyQualifiedName, Revision,
+    call::{ActionCall, Caller, Principal, Version},
+};
 
 use super::*;
 
@@ -158,8 +161,9 @@ async fn sign_ins_and_the_work_of_a_namespace_end_only_with_its_last_user() {
     let person = Person { provider: "p".to_owned(), id: "i".to_owned(), name: "carol".to_owned() };
     let (_, sign_in) =
         fixture.keys().sign_in(person, &alice.namespace, Role::Invoker, Duration::from_secs(3600)).await.unwrap();
-    let of_namespace = fixture.authenticator.namespace_identity(&alice);
-    let all = [&alice.uuid, &sign_in.uuid, &of_namespace.uuid].map(|uuid| work(&alice, uuid));
+    let of_namespace = fixture.authenticator.namespace_caller(&alice);
+    let by_key = |uuid: &str| Caller { principal: Principal::Key(uuid.to_owned()), ..of_namespace.clone() };
+    let all = [by_key(&alice.uuid), by_key(&sign_in.uuid), of_namespace.clone()].map(work);
     let runnable = async |fixture: &Fixture| {
         let mut runnable = Vec::new();
         for work in &all {
@@ -181,23 +185,9 @@ async fn sign_ins_and_the_work_of_a_namespace_end_only_with_its_last_user() {
     let fixture = fixture.reopened().await;
     assert_eq!((runnable(&fixture).await, fixture.role(&sign_in)), (vec![false; 3], None));
     assert_eq!(fixture.authenticator.api_key_for(&all[2]), None);
-    assert_eq!(of_namespace.uuid, "namespace:0", "shards store this form");
 }
 
-fn work(caller: &Identity, key_uuid: &str) -> AcceptedWork {
-    AcceptedWork {
-        activation_id: ActivationId::new(0),
-        action: FullyQualifiedName::parse("team/a").unwrap(),
-        binding: None,
-        revision: Revision(1),
-        subject: caller.subject.clone(),
-        namespace: caller.namespace.clone(),
-        key_uuid: key_uuid.to_owned(),
-        transaction_id: String::new(),
-        arguments: String::new(),
-        init_env: Vec::new(),
-        cause: None,
-        received_ms: 0,
-        extra_logging: false,
-    }
+fn work(caller: Caller) -> ActionCall {
+    let action = FullyQualifiedName::parse("team/a").unwrap();
+    ActionCall::new(ActivationId::new(0), action, Version::Unresolved, caller, "".into())
 }

@@ -68,7 +68,7 @@ fn refused(
     let [plain, encrypted] = [Keyring::default(), Keyring::new(Some("aes-128"), &keys).unwrap()].map(|keyring| {
         let (action, namespace) = (&resolved(provided, bound, &keyring), &name(namespace));
         let merged = action.arguments(payload).unwrap();
-        check(MergedCall { action, namespace, arguments: merged.run.as_str(), variables: &merged.init_env })
+        check(MergedCall { action, namespace, arguments: &(&merged.run).into(), variables: &merged.init_env })
     });
     assert_eq!(plain, encrypted, "{payload}");
     plain.err().map(|refusal| refusal.name)
@@ -172,7 +172,7 @@ fn parameters_that_have_changed_since_the_merge_are_not_the_callers() {
         (&without_credentials, "{\"host\":\t\"mine\"}", false),
     ] {
         let merged = before.arguments(payload).unwrap().run;
-        let call = MergedCall { action, namespace, arguments: merged.as_str(), variables: &[] };
+        let call = MergedCall { action, namespace, arguments: &merged.as_str().into(), variables: &[] };
         assert_eq!(call.check_foreign().is_ok(), is_allowed, "{payload}");
     }
 }
@@ -188,8 +188,8 @@ fn an_argument_stays_the_callers_when_an_update_adds_its_parameter() {
             (r#"{"host":"mine"}"#, false),
             ("{\"host\":\t\"mine\"}", false),
         ] {
-            let marked = before.with_all_marks(before.arguments(payload).unwrap().run.as_str()).unwrap();
-            assert_eq!(before.with_all_marks(&marked), None);
+            let marked = before.with_all_setters(&(&before.arguments(payload).unwrap().run).into()).unwrap();
+            assert_eq!(before.with_all_setters(&marked), None);
             let call = MergedCall { action, namespace, arguments: &marked, variables: &[] };
             assert_eq!(call.check_foreign().is_ok(), is_allowed, "{payload}");
         }
@@ -209,8 +209,8 @@ fn a_binding_that_changes_after_the_merge_does_not_redirect_a_credential() {
     ] {
         let before = version(&bound);
         let merged = before.arguments(payload).unwrap().run;
-        assert_eq!(before.own_arguments(merged.as_str()).unwrap(), payload);
-        let call = MergedCall { action, namespace, arguments: merged.as_str(), variables: &[] };
+        assert_eq!(before.own_arguments(&merged.as_str().into()).unwrap(), payload);
+        let call = MergedCall { action, namespace, arguments: &merged.as_str().into(), variables: &[] };
         assert_eq!(call.check_foreign().is_ok(), is_allowed, "{bound} {payload}");
     }
 }

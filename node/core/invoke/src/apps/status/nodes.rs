@@ -27,7 +27,7 @@ pub(super) struct ServingVersion {
 
 impl ServingVersion {
     pub fn of(action: &ResolvedAction) -> Self {
-        Self { revision: action.revision.unpinned(), number: action.action.version }
+        Self { revision: action.revision, number: action.action.version }
     }
 }
 

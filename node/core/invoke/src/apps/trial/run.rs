@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::{command::AcceptedWork, messages};
+use protocol::{call::ActionCall, messages};
 use tokio::time::timeout;
 use whisp_admin_api::Audience;
 use whisp_base::{task::boxed, test_hooks};
@@ -32,7 +32,7 @@ pub(super) fn memory_timeout(action: &ResolvedAction) -> Duration {
 
 struct TrialRun<'a> {
     apps: &'a Inner,
-    work: AcceptedWork,
+    work: ActionCall,
     action: ResolvedAction,
 }
 

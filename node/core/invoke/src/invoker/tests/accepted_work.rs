@@ -124,7 +124,7 @@ async fn work_whose_start_is_committed_gets_a_container_on_low_disk_space() {
 async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
     let rig = Rig::start(1).await;
     let action = rig.action("any", 0).await;
-    let work = AcceptedWork { action: action.action.fqn(), revision: action.revision, ..crate::job::fixtures::work() };
+    let work = ActionCall { action: action.action.fqn(), revision: action.revision, ..crate::job::fixtures::work() };
     let groups = &rig.context().groups;
     let shard = groups.shard_of(&guest());
     let session = groups.session().expect("it has one");
@@ -192,10 +192,8 @@ async fn ordered_work_runs_if_its_start_overtakes_the_record_of_its_predecessor(
     rig.invoker.invoke(rig.invocation(&action, Some(WAIT_TIMEOUT))).await.unwrap();
     rig.until("an idle container", async |rig| rig.context().pools.leases() == 1).await;
 
-    let work = AcceptedWork {
-        activation_id: first,
-        ..rig.invoker.new_work(rig.invoker.admit(rig.invocation(&action, None))).0
-    };
+    let work =
+        ActionCall { activation_id: first, ..rig.invoker.new_work(rig.invoker.admit(rig.invocation(&action, None))).0 };
     let pool = rig.context().pool_id(&work, &action);
     // The search gives up if a read takes more than a few milliseconds.
     let deadline = Instant::now() + WAIT_TIMEOUT;

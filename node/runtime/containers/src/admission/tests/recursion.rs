@@ -1,7 +1,9 @@
 //! A recursion that has filled the node is refused, and one that can still finish is not.
 
+use protocol::call::Parentage;
+
 use super::*;
-use crate::queue::Parentage;
+use crate::queue::ParentLink;
 
 /// A node whose actions may call others, and the parentage of each waiter.
 struct Family {
@@ -29,7 +31,7 @@ impl Family {
         let entry = Entry::new(Lane::Callers, Origin::Client, node.now);
         let waiter = node.submit(
             &called,
-            Entry { depth: parentage.depth, parent: parentage.link_to(&called.id.action), ..entry },
+            Entry { depth: parentage.depth, parent: ParentLink::new(&parentage, &called.id.action), ..entry },
             self.router.clone(),
         );
         self.parentages.insert(waiter, parentage);
@@ -110,7 +112,7 @@ fn only_blocking_calls_in_a_row_count_as_waiting() {
     let mut next = family.node.scheduler.admission.pool(pool).lock().called_action(id).unwrap();
     assert_eq!((next.depth, next.waiting, next.waiting_actions.len()), (3, 3, 2));
     next.detach();
-    assert!(!next.link_to(&spec("a", 256).id.action).unwrap().is_recursive);
+    assert!(!ParentLink::new(&next, &spec("a", 256).id.action).unwrap().is_recursive);
 }
 
 #[test]

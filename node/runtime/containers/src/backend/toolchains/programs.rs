@@ -28,8 +28,6 @@ pub(crate) struct ProgramsRequest<'a> {
     pub previous: &'a [PinnedToolchain],
     /// Whether containers need them too.
     pub at_runtime: bool,
-    /// Set while the cluster may have nodes that do not know programs.
-    pub predates_programs: bool,
 }
 
 /// The search for the packages of one list.
@@ -81,9 +79,6 @@ impl Toolchains {
 
 impl Search<'_> {
     async fn run(&self) -> Result<HeldToolchain, ToolchainError> {
-        if self.request.predates_programs {
-            return Err(Unmet("Programs need feature level 5: run `whisp cluster finalize`.".to_owned()));
-        }
         let packages = match self.packages_among(self.request.previous) {
             Some(packages) => packages,
             None => {

@@ -32,7 +32,7 @@ pub struct ToolchainRequest<'a> {
     pub kind: &'a str,
     /// The toolchains of the version that this build replaces.
     pub previous: &'a [PinnedToolchain],
-    /// Set while the cluster may have nodes that cannot download toolchains.
+    /// Set for a container's first start, which downloads no toolchain.
     pub host_only: bool,
 }
 
@@ -158,7 +158,7 @@ impl Search<'_> {
             return Ok(replacement);
         }
         if self.request.host_only && facts(self.need.tool).package.is_some() {
-            return Err(Unmet("Downloads need feature level 4: run `whisp cluster finalize`.".to_owned()));
+            return Err(Unmet("Only a build downloads toolchains.".to_owned()));
         }
         let known = self.toolchains.known(self.need.tool, range);
         let chosen = match self.established(range, &known) {

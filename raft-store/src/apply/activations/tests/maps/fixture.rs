@@ -5,9 +5,10 @@ use std::{ops::Range, sync::Arc};
 use protocol::{
     Activation, ActivationId, ActivationStatus, FullyQualifiedName, NodeId, RawJson, Revision, SessionId,
     activation::Response,
+    call::{Caller, Principal, Version, legacy::StoredLineage},
     command::{Finish, ShardOp, ShardReply},
     entity::SemVer,
-    envelope::{Caller, Input, Version, Work},
+    envelope::{Input, Work},
     hold::HeldVersion,
     level::FeatureLevel,
     map::{
@@ -58,8 +59,8 @@ fn template(cause: Option<ActivationId>) -> WorkTemplate {
         action: action(),
         binding: None,
         version: Version::Pinned(Revision(1)),
-        caller: Caller { subject: "s".to_owned(), namespace: namespace(), key_uuid: "k".to_owned() },
-        transaction_id: "t".to_owned(),
+        caller: Caller { subject: "s".to_owned(), namespace: namespace(), principal: Principal::Key("k".to_owned()) },
+        lineage: StoredLineage::new(&"t".into()),
         trace: None,
         cause,
         received_ms: NOW,

@@ -90,14 +90,13 @@ impl Builder {
             needs: &plan.toolchains,
             kind: &request.kind,
             previous: &request.previous_toolchains,
-            host_only: request.settings.for_old_nodes,
+            host_only: false,
         };
         let progress = |line: &str| log.progress(line);
         let programs = ProgramsRequest {
             programs: &plan.programs,
             previous: &request.previous_toolchains,
             at_runtime: plan.form() != Some(protocol::app::Form::Static),
-            predates_programs: request.settings.predates_programs,
         };
         let resolving = async {
             let mut resolved = self.jobs.toolchains.resolve(wanted, &progress).await?;

@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-/// The prefixes of its elements in a [lineage](crate::lineage). Older releases skip them.
-const TRIGGER: &str = "by";
-const STATE: &str = "ts";
 /// W3C Trace Context asks every vendor to pass on this much.
 const MAX_STATE_BYTES: usize = 512;
 
@@ -12,7 +9,7 @@ const MAX_STATE_BYTES: usize = 512;
 pub struct TraceOrigin {
     pub trigger: FaasTrigger,
     /// The caller's `tracestate`.
-    state: Option<Arc<str>>,
+    pub(super) state: Option<Arc<str>>,
 }
 
 /// The values of OpenTelemetry's attribute `faas.trigger`.
@@ -27,10 +24,10 @@ pub enum FaasTrigger {
 }
 
 impl FaasTrigger {
-    const ALL: [Self; 5] = [Self::Datasource, Self::Http, Self::Pubsub, Self::Timer, Self::Other];
+    pub(super) const ALL: [Self; 5] = [Self::Datasource, Self::Http, Self::Pubsub, Self::Timer, Self::Other];
 
     /// The trigger of the events of the feed source `name`.
-    pub(crate) fn of_source(name: &str) -> Self {
+    pub fn of_source(name: &str) -> Self {
         match name {
             "alarms" | "schedules" => Self::Timer,
             "couchdb" | "postgres" | "s3" | "state" => Self::Datasource,
@@ -40,7 +37,7 @@ impl FaasTrigger {
         }
     }
 
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Datasource => "datasource",
             Self::Http => "http",
@@ -52,7 +49,7 @@ impl FaasTrigger {
 }
 
 impl TraceOrigin {
-    pub(crate) fn of(trigger: FaasTrigger) -> Self {
+    pub fn of(trigger: FaasTrigger) -> Self {
         Self { trigger, state: None }
     }
 
@@ -66,21 +63,8 @@ impl TraceOrigin {
         Self { trigger: FaasTrigger::Http, state: kept.filter(is_valid).map(Arc::from) }
     }
 
-    pub(crate) fn state(&self) -> Option<&str> {
+    pub fn state(&self) -> Option<&str> {
         self.state.as_deref()
-    }
-
-    /// Skips all other elements of `text`.
-    pub(crate) fn decode(text: &str) -> Self {
-        let element = |prefix: &str| text.split('.').find_map(|element| element.strip_prefix(prefix));
-        let trigger = FaasTrigger::ALL.into_iter().find(|trigger| Some(trigger.as_str()) == element(TRIGGER));
-        let state = element(STATE).and_then(|state| String::from_utf8(hex::decode(state).ok()?).ok());
-        Self { trigger: trigger.unwrap_or_default(), state: state.map(Arc::from) }
-    }
-
-    pub(crate) fn elements(&self) -> impl Iterator<Item = String> {
-        let trigger = (self.trigger != FaasTrigger::Other).then(|| format!("{TRIGGER}{}", self.trigger.as_str()));
-        trigger.into_iter().chain(self.state().map(|state| format!("{STATE}{}", hex::encode(state))))
     }
 }
 
@@ -89,16 +73,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tracestate_travels_unchanged_within_its_limit() {
-        let travelled = |state: &str| {
-            let elements: Vec<String> = TraceOrigin::of_request(state).elements().collect();
-            let origin = TraceOrigin::decode(&format!("depth1.{}", elements.join(".")));
+    fn a_tracestate_is_kept_unchanged_within_its_limit() {
+        let kept = |state: &str| {
+            let origin = TraceOrigin::of_request(state);
             assert_eq!(origin.trigger, FaasTrigger::Http);
             origin.state().map(str::to_owned)
         };
-        assert_eq!(travelled(r#"a=1.2,b="x~y""#).as_deref(), Some(r#"a=1.2,b="x~y""#));
-        assert_eq!(travelled("a=1,\tb=2").as_deref(), Some("a=1,\tb=2"));
-        assert_eq!(travelled(&format!("a=1,b={}", "x".repeat(600))).as_deref(), Some("a=1"));
-        assert_eq!([travelled(""), travelled("a=é"), travelled(&"x".repeat(600))], [None, None, None]);
+        assert_eq!(kept(r#"a=1.2,b="x~y""#).as_deref(), Some(r#"a=1.2,b="x~y""#));
+        assert_eq!(kept("a=1,\tb=2").as_deref(), Some("a=1,\tb=2"));
+        assert_eq!(kept(&format!("a=1,b={}", "x".repeat(600))).as_deref(), Some("a=1"));
+        assert_eq!([kept(""), kept("a=é"), kept(&"x".repeat(600))], [None, None, None]);
     }
 }
