@@ -168,7 +168,7 @@ fn complete(tree: &FileTree, settings: &PlanSettings, mut plan: BuildPlan) -> Re
             plan.warnings.extend(provider.sqlite_sign(tree).as_deref().map(crate::sqlite::warning));
         }
     } else if let Some(command) = &settings.build {
-        if settings.for_old_nodes {
+        if settings.host_skips_build {
             refuse!("--build runs beside Node.js or Python; add --kind nodejs or --kind python, or build here first");
         }
         plan.add_build_command(command, "--build is given");

@@ -45,9 +45,9 @@ pub struct BuildPlan {
     /// Directories with the output of builds on the user's machine, which are not uploaded.
     pub excluded: Vec<String>,
     pub local_build: Option<LocalBuild>,
-    /// The requirements.txt that a node of release 0.3.0 needs in the archive, if the project has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub old_node_requirements: Option<String>,
+    /// The requirements.txt that a host without builds needs in the archive, if the project has none.
+    #[serde(rename = "oldNodeRequirements", skip_serializing_if = "Option::is_none")]
+    pub generated_requirements: Option<String>,
 }
 
 /// How the client compiles a Go program itself where a node cannot. It then uploads the executable, and asks for no build.

@@ -92,16 +92,13 @@ pub struct PlanSettings {
     /// The name that a single file has for its author.
     #[serde(skip_serializing_if = "is_default")]
     pub source_file: Option<String>,
-    /// Whether the output must run on nodes of release 0.3.0. They have only the host's toolchains, and apply neither
-    /// `run_env` nor `path`.
-    #[serde(skip_serializing_if = "is_default")]
-    pub for_old_nodes: bool,
+    /// Whether the host stores the upload as it is, because it cannot build or the client compiles the program. Containers
+    /// then have only the host's toolchains, and get neither `run_env` nor `path`. Only a client sets it.
+    #[serde(rename = "forOldNodes", skip_serializing_if = "is_default")]
+    pub host_skips_build: bool,
     /// Whether a Java action gets exactly the release of its kind, which is otherwise a minimum.
     #[serde(skip_serializing_if = "is_default")]
     pub is_kind_exact: bool,
-    /// Whether the cluster may have nodes that do not know programs.
-    #[serde(skip)]
-    pub predates_programs: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -109,7 +106,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl PlanSettings {
-    /// The settings of `action`, whose code is still its source. The caller sets what depends on the feature level.
+    /// The settings of `action`, whose code is still its source.
     ///
     /// # Errors
     /// A sentence that names the annotation that is not valid.
@@ -139,7 +136,7 @@ impl PlanSettings {
             main: action.exec.main().map(str::to_owned),
             is_single_file: action.exec.code().is_some_and(|code| !code.binary),
             source_file: protocol::annotations::source_file(&action.annotations),
-            for_old_nodes: false,
+            host_skips_build: false,
             is_kind_exact: false,
             ..settings
         })

@@ -71,7 +71,7 @@ pub(crate) struct Bundle {
     /// A zip in base64.
     pub code: Option<String>,
     pub needs_build: bool,
-    /// The build command, for the clients and nodes of release 0.3 too.
+    /// The build command, which is also stored as an annotation.
     pub build: Option<String>,
     /// What the node plans with. `None` if it does not plan.
     pub sent_settings: Option<PlanSettings>,
@@ -301,7 +301,7 @@ impl Bundle {
             _ => ("blackbox".to_owned(), Some(source.image.as_deref().unwrap_or(NATIVE_IMAGE).to_owned())),
         };
         let needs_build = plan.needs_build();
-        // Without a command, release 0.3 runs the `build` script.
+        // Without a command, a host that gets no plan runs the `build` script.
         let package = || serde_json::from_str::<Value>(&tree.read("package.json")?).ok();
         let has_script =
             needs_build && plan.language == "nodejs" && package().is_some_and(|it| it["scripts"]["build"].is_string());
@@ -320,7 +320,7 @@ impl Bundle {
             code: None,
             needs_build,
             build: plan.build_command.clone().or_else(|| has_script.then(|| NO_BUILD.to_owned())),
-            sent_settings: needs_build.then(|| PlanSettings { for_old_nodes: false, ..source.settings.clone() }),
+            sent_settings: needs_build.then(|| PlanSettings { host_skips_build: false, ..source.settings.clone() }),
             files: Vec::new(),
             imported: Vec::new(),
             ignored: String::new(),

@@ -79,7 +79,7 @@ impl Bundle {
         let scratch = TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         let of_programs = self.plan.programs.do_without("The host does not build this app.")?;
         let (folder, architecture) = (&self.source.path, support.architecture.as_deref());
-        let mut bundle = self.source_for_old_nodes().bundle_with(&|plan, upload| {
+        let mut bundle = self.source_without_host_build().bundle_with(&|plan, upload| {
             let target = plan.local_build.as_ref().ok_or("the folder has no Go program")?;
             for (index, (path, package)) in target.packages.iter().enumerate() {
                 let executable = scratch.path().join(index.to_string());
@@ -100,15 +100,15 @@ impl Bundle {
         self.warnings.iter().filter(|warning| !earlier.warnings.contains(warning)).cloned().collect()
     }
 
-    fn source_for_old_nodes(&self) -> AppSource {
+    fn source_without_host_build(&self) -> AppSource {
         let mut source = self.source.clone();
-        source.settings.for_old_nodes = true;
+        source.settings.host_skips_build = true;
         source
     }
 
     /// For a host that at most installs the dependencies of Node.js and Python by its own rules, and runs one command.
     fn without_plan(&self) -> Result<Self, String> {
-        let mut bundle = self.source_for_old_nodes().bundle_with(&add_generated_requirements)?;
+        let mut bundle = self.source_without_host_build().bundle_with(&add_generated_requirements)?;
         let plan = &bundle.plan;
         let mut steps = plan.install.steps.iter().chain(&plan.build);
         let runs_commands = steps.any(|step| matches!(step.operation, StepOperation::Run { .. }));
@@ -130,5 +130,5 @@ impl Bundle {
 
 /// For a Python app that lists no dependencies.
 fn add_generated_requirements(plan: &BuildPlan, upload: &mut Upload) -> Result<(), String> {
-    plan.old_node_requirements.clone().map_or(Ok(()), |text| upload.add_text("requirements.txt", text))
+    plan.generated_requirements.clone().map_or(Ok(()), |text| upload.add_text("requirements.txt", text))
 }

@@ -92,7 +92,7 @@ impl Provider for Go {
             }
         }
         let obstacle = match &modules.outside {
-            _ if settings.for_old_nodes => Some("the cluster is not at feature level 4".to_owned()),
+            _ if settings.host_skips_build => Some("the host does not build it".to_owned()),
             _ if modules.files.is_empty() => Some(format!("the folder has no {MODULE}")),
             outside => outside.clone().filter(|_| !is_vendored(tree)),
         };

@@ -99,18 +99,16 @@ impl Provider for Java {
         let jar = jar.map(|path| normalized(path));
         let is_asked_for = settings.family() == Some(NAME) || settings.build.is_some();
         let is_finished =
-            jar.as_ref().is_some_and(|jar| tree.has(jar)) || settings.for_old_nodes && !command.is_empty();
+            jar.as_ref().is_some_and(|jar| tree.has(jar)) || settings.host_skips_build && !command.is_empty();
         let release = match tree.has(POM) && (is_asked_for || !is_finished) {
             true => complete_maven(tree, settings, plan)?,
             false => complete_finished(tree, settings, jar.as_deref(), plan)?,
         };
-        if settings.for_old_nodes && plan.needs_build() {
-            refuse!(
-                "building Java needs a cluster at feature level 4; finish its upgrade, or build a jar and deploy that"
-            );
+        if settings.host_skips_build && plan.needs_build() {
+            refuse!("the host cannot build Java; build a jar and deploy that");
         }
-        if settings.for_old_nodes {
-            plan.warnings.push("below feature level 4, the app runs on whichever Java the nodes have".to_owned());
+        if settings.host_skips_build {
+            plan.warnings.push("the host does not build, so the app runs on whichever Java the nodes have".to_owned());
             return Ok(());
         }
         let parse = |text: &str| Some(VersionRange::Prefix(feature_release(text)?.to_string()));

@@ -99,7 +99,7 @@ impl Provider for Python {
         hooks::finish(&project, settings, plan);
         if is_site {
             environment::remove(plan);
-        } else if !settings.is_derived && !settings.for_old_nodes {
+        } else if !settings.is_derived && !settings.host_skips_build {
             environment::link_usual_name(&project, settings, plan);
         }
         Ok(())

@@ -77,8 +77,8 @@ impl Provider for Rust {
     }
 
     fn complete(&self, tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan) -> Result<(), PlanRefusal> {
-        if settings.for_old_nodes {
-            refuse!("building Rust needs a cluster at feature level 4; finish its upgrade, or deploy an executable");
+        if settings.host_skips_build {
+            refuse!("the host cannot build Rust; deploy an executable");
         }
         let packages = packages(tree)?;
         let binaries = if plan.form() == Some(Form::Server) { select(&packages, settings, plan)? } else { Vec::new() };

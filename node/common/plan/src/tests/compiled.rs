@@ -101,7 +101,7 @@ fn a_maven_project_that_cannot_start_is_refused() {
     assert!(planned(&two, json!({ "entry": "shop.B" })).command().unwrap().ends_with(" shop.B"));
     refused(&two, json!({ "entry": "shop.C" }), &["correct --entry"]);
     refused(&two, json!({ "command": "./mvnw spring-boot:run" }), &["no Maven"]);
-    refused(&two[..2], json!({ "forOldNodes": true }), &["feature level 4"]);
+    refused(&two[..2], json!({ "forOldNodes": true }), &["cannot build Java"]);
     for (pom, cause) in [
         ("<project><packaging>war</packaging></project>", "servlet container"),
         ("<project><modules><module>../a</module></modules></project>", "`../a` is not in the folder"),

@@ -84,7 +84,7 @@ fn detected(project: &Project, settings: &PlanSettings, plan: &BuildPlan) -> Opt
         return None;
     }
     let found = detect::app(project, settings).ok()??;
-    // For old nodes, the command starts with its variables.
+    // Without a build on the host, the command starts with its variables.
     let has_command = plan.command().unwrap_or_default().ends_with(found.plan.command().unwrap_or_default());
     (found.plan.form() == plan.form() && has_command).then_some(found)
 }
@@ -93,9 +93,10 @@ fn detected(project: &Project, settings: &PlanSettings, plan: &BuildPlan) -> Opt
 pub(super) fn build_script(project: &Project, settings: &PlanSettings) -> Option<String> {
     let root = &project.root;
     let run = |name: &str| {
-        // A node of release 0.3.0 has only npm for certain.
-        root.script(name)
-            .map(|_| if settings.for_old_nodes { format!("npm run {name}") } else { project.manager.run(root, name) })
+        // A host without builds has only npm for certain.
+        root.script(name).map(|_| {
+            if settings.host_skips_build { format!("npm run {name}") } else { project.manager.run(root, name) }
+        })
     };
     let heroku = run("heroku-postbuild").filter(|_| !settings.is_derived);
     let builds = |call: &ProgramCall| call.is_compiler() || call.has("build");
@@ -170,7 +171,7 @@ impl AppPlanner<'_> {
             installation.add_pruning(kept, plan);
         }
         plan.build.extend(self.heroku_hook("heroku-cleanup"));
-        if build.is_some() && !settings.for_old_nodes && !settings.is_derived {
+        if build.is_some() && !settings.host_skips_build && !settings.is_derived {
             self.add_compile_cache(plan);
         }
         // A command may run the package manager.
@@ -386,7 +387,7 @@ impl AppPlanner<'_> {
         if (runs("ts-node") || runs("ts-node-dev") || runs("nodemon") && package.uses("ts-node")) && !emits_types {
             plan.run_env.insert("TS_NODE_TRANSPILE_ONLY".to_owned(), "true".to_owned());
         }
-        if settings.for_old_nodes {
+        if settings.host_skips_build {
             let needs_path = package.dir != "." || runs("pnpm") || runs("yarn");
             let dirs: String = plan.path.iter().map(|dir| format!(r#""$PWD"/{}:"#, quote_path(dir))).collect();
             let variables = std::mem::take(&mut plan.run_env)

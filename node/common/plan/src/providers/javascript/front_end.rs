@@ -42,8 +42,8 @@ pub(super) fn add(tree: &FileTree, settings: &PlanSettings, plan: &mut BuildPlan
         }
         let project = Project::read(&tree.subtree(dir))?;
         let Some(mut part) = plan_part(&project, &host)? else { continue };
-        if settings.for_old_nodes {
-            refuse!("that needs feature level 4");
+        if settings.host_skips_build {
+            refuse!("the host does not build this app");
         }
         steps::move_into(dir, &mut part);
         part.toolchains.into_iter().try_for_each(|need| add_toolchain(plan, need))?;

@@ -86,7 +86,7 @@ pub(super) fn server_output(package: &Package, file: &str) -> String {
     format!("{}.compiled.{}", stem(file), if is_module(package, file) { "mjs" } else { "cjs" })
 }
 
-/// The command that compiles a server. It needs no other step, so that nodes of release 0.3.0 can run it too.
+/// The command that compiles a server. It needs no other step, so that a host without builds can run it too.
 pub(super) fn server_command(package: &Package, file: &str) -> String {
     let program = if package.uses("esbuild") { "esbuild".to_owned() } else { format!("esbuild@{ESBUILD_VERSION}") };
     let format = if is_module(package, file) { "esm" } else { "cjs" };

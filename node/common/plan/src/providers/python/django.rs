@@ -43,7 +43,7 @@ pub(super) fn prepare(project: &Project<'_>, settings: &PlanSettings, plan: &mut
     let collects = is_enabled && mentions("django.contrib.staticfiles");
     let serves_itself = ["WhiteNoise", "django_heroku", "django_on_heroku", "ServeStatic"].into_iter().any(mentions);
     let is_decided = settings.app.as_ref().is_some_and(|stored| stored.files.is_none());
-    if collects && !serves_itself && !is_decided && !settings.for_old_nodes && plan.static_files().is_none() {
+    if collects && !serves_itself && !is_decided && !settings.host_skips_build && plan.static_files().is_none() {
         plan.app_mut().files = Some(StaticFiles { dir: PUBLIC.to_owned(), fallback: None });
     }
     let is_public = plan.static_files().is_some_and(|files| files.dir == PUBLIC);

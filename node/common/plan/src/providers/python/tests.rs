@@ -77,7 +77,7 @@ fn a_generated_django_project_gets_its_version_of_django() {
     assert_eq!(start(&files, json!({})), "wsgi site.wsgi:application");
     assert_eq!(start(&files, json!({ "form": "asgi" })), "asgi site.asgi:application");
     let plan = planned(&files, json!({}));
-    assert_eq!((plan.old_node_requirements.as_deref(), plan.warnings.len()), (Some("django~=5.2.0\n"), 1));
+    assert_eq!((plan.generated_requirements.as_deref(), plan.warnings.len()), (Some("django~=5.2.0\n"), 1));
     assert!(python_range(&plan).starts_with(">=3.10"));
 }
 

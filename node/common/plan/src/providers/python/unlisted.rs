@@ -125,6 +125,6 @@ fn from_source(project: &Project<'_>, listed: &Dependencies, plan: &mut BuildPla
             packages.join(" ")
         ));
     }
-    plan.old_node_requirements = Some(packages.join("\n") + "\n");
+    plan.generated_requirements = Some(packages.join("\n") + "\n");
     packages
 }
