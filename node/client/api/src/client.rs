@@ -74,6 +74,7 @@ pub(crate) struct Options {
     /// The next step if the host rejects the key.
     pub key_hint: String,
     pub api_version: String,
+    pub gateway_token: Option<String>,
     pub verbose: bool,
     pub progress: bool,
     pub explainer: Option<Explainer>,
@@ -119,6 +120,7 @@ impl Client {
             key: key.to_owned(),
             key_hint: "check the key".to_owned(),
             api_version: "v1".to_owned(),
+            gateway_token: None,
             verbose: false,
             progress: true,
             explainer: refusal::explainer(),
@@ -169,6 +171,11 @@ impl Client {
     /// `uuid:secret`.
     pub fn key(&self) -> &str {
         &self.options.key
+    }
+
+    /// OpenWhisk's gateway needs some token, and Whisp ignores it.
+    pub fn gateway_token(&self) -> &str {
+        self.options.gateway_token.as_deref().unwrap_or("DUMMY TOKEN")
     }
 
     /// The URL of `route`.

@@ -61,6 +61,12 @@ pub struct Connection {
     /// Same as --verbose
     #[arg(short, long, hide = true)]
     pub debug: bool,
+    /// Use the host and key that `whisp context add` saved under this name [default: WHISP_CONTEXT]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    pub context: Option<String>,
+    /// The context of a project's stage. Unlike --context, it does not override the variables
+    #[arg(long, value_name = "NAME", hide = true)]
+    pub context_of_stage: Option<String>,
 }
 
 /// clap's own parser for paths rejects the empty value, which here means that the flag is absent.
@@ -76,6 +82,7 @@ pub(crate) struct Settings {
     /// The key, and where it came from.
     pub key: Option<(String, String)>,
     pub api_version: String,
+    pub gateway_token: Option<String>,
     pub tls: Tls,
 }
 
@@ -104,13 +111,29 @@ impl Connection {
 
     fn client_with(&self, settings: &Settings, (key, key_hint): (String, String)) -> Result<Client, Error> {
         let (api_version, verbose) = (settings.api_version.clone(), self.verbose || self.debug);
-        let options =
-            Options { key, key_hint, api_version, verbose, progress: !self.json, explainer: refusal::explainer() };
+        let (gateway_token, explainer) = (settings.gateway_token.clone(), refusal::explainer());
+        let options = Options { key, key_hint, api_version, gateway_token, verbose, progress: !self.json, explainer };
         Ok(Client::with_options(HostList::new(settings.host(), &settings.tls)?, options))
     }
 
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
-        Ok(self.resolve(&Properties::load()?, variable))
+        Ok(self.resolve(&self.properties()?, |name| self.variable(name)))
+    }
+
+    /// The context that the flags or the stage select.
+    pub(crate) fn selected_context(&self) -> Option<&str> {
+        self.context.as_deref().or(self.context_of_stage.as_deref())
+    }
+
+    /// The file of the context in effect, or that of `WSK_CONFIG_FILE`.
+    pub(crate) fn properties(&self) -> Result<Properties, Error> {
+        contexts::active_path(self.selected_context())?.map_or_else(|| Ok(Properties::default()), Properties::load_from)
+    }
+
+    /// The value of an environment variable, unless it is blank or `--context` overrides it.
+    pub(crate) fn variable(&self, name: &str) -> Option<String> {
+        let is_overridden = self.context.is_some() && (HOST_VARIABLES.contains(&name) || KEY_VARIABLES.contains(&name));
+        env::var(name).ok().filter(|value| !is_overridden && !value.trim().is_empty())
     }
 
     pub(crate) fn resolve(&self, properties: &Properties, variable: impl Fn(&str) -> Option<String>) -> Settings {
@@ -135,6 +158,7 @@ impl Connection {
             key: first(&self.auth, "--auth", &KEY_VARIABLES, "AUTH"),
             api_version: first(&self.apiversion, "", &["WHISK_APIVERSION"], "APIVERSION")
                 .map_or("v1".into(), |it| it.0),
+            gateway_token: properties.get("APIGW_ACCESS_TOKEN").map(str::to_owned),
             tls: Tls {
                 insecure: self.insecure,
                 ca_file: path(&self.ca_file, ca_file.as_ref().map(|(path, _)| path.as_str())),
@@ -143,13 +167,6 @@ impl Connection {
             },
         }
     }
-}
-
-/// The value of an environment variable, unless it is blank or `--context` overrides it.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    let is_overridden =
-        contexts::is_selected_by_flag() && (HOST_VARIABLES.contains(&name) || KEY_VARIABLES.contains(&name));
-    env::var(name).ok().filter(|value| !is_overridden && !value.trim().is_empty())
 }
 
 impl Settings {

@@ -5,7 +5,6 @@ pub mod hints;
 use std::{
     env, fs, io,
     path::{Path, PathBuf},
-    sync::OnceLock,
 };
 
 use protocol::spelling::closest;
@@ -23,25 +22,6 @@ const SUFFIX: &str = ".wskprops";
 /// The property that holds the choice of `whisp context use`.
 const CURRENT: &str = "CONTEXT";
 
-/// Like the environment, this applies to the whole process. `Connection` is released and cannot get a field.
-static SELECTED: OnceLock<(String, SelectedBy)> = OnceLock::new();
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SelectedBy {
-    /// `--context`, which like any flag overrides the variables.
-    Flag,
-    Stage,
-}
-
-/// Selects a context for the rest of the command, unless an earlier call has done so.
-pub fn select(name: &str, by: SelectedBy) {
-    SELECTED.get_or_init(|| (name.to_owned(), by));
-}
-
-pub fn is_selected_by_flag() -> bool {
-    SELECTED.get().is_some_and(|(_, by)| *by == SelectedBy::Flag)
-}
-
 /// Capitals are excluded because some file systems ignore case.
 pub fn is_valid_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
@@ -56,10 +36,11 @@ pub fn find(name: &str) -> Result<Option<Properties>, Error> {
     path(name).ok().filter(|path| path.exists()).map(Properties::load_from).transpose()
 }
 
-/// The context in effect. There is none if `WSK_CONFIG_FILE` applies, or without a home directory.
-pub(crate) fn active() -> Result<Option<String>, Error> {
+/// The context in effect, given the one that the command has `selected`. There is none if `WSK_CONFIG_FILE` applies, or
+/// without a home directory.
+pub(crate) fn active(selected: Option<&str>) -> Result<Option<String>, Error> {
     let variable = env::var(VARIABLE).ok().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
-    if let Some(name) = SELECTED.get().map(|(name, _)| name.clone()).or(variable) {
+    if let Some(name) = selected.map(str::to_owned).or(variable) {
         return Ok(Some(name));
     }
     if env::var_os(FILE_VARIABLE).is_some() || platform::home_dir().is_none() {
@@ -68,15 +49,21 @@ pub(crate) fn active() -> Result<Option<String>, Error> {
     current().map(Some)
 }
 
-/// The properties file in effect.
+/// The properties file in effect. An empty `WSK_CONFIG_FILE` means no file, as it does for `wsk`.
 ///
 /// # Errors
 /// If the selected context is missing.
-pub fn active_path() -> Result<Option<PathBuf>, Error> {
-    match active()? {
+pub fn active_path(selected: Option<&str>) -> Result<Option<PathBuf>, Error> {
+    match active(selected)? {
         Some(name) => existing_path(&name).map(Some),
         None => Ok(env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from)),
     }
+}
+
+/// Every properties file that a command could use.
+pub fn all_paths() -> Vec<PathBuf> {
+    let named = names().unwrap_or_default().into_iter().filter_map(|name| path(&name).ok());
+    named.chain(active_path(None).ok().flatten()).collect()
 }
 
 /// The choice of `whisp context use`.
@@ -147,22 +134,6 @@ fn directory() -> Result<PathBuf, Error> {
 
 fn home() -> Result<PathBuf, Error> {
     platform::home_dir().ok_or_else(|| Error::Usage("Contexts need a home directory; set HOME".to_owned()))
-}
-
-impl Properties {
-    /// The file of the selected context, `WSK_CONFIG_FILE`, or `~/.wskprops`. An empty `WSK_CONFIG_FILE` means no file,
-    /// as it does for `wsk`.
-    pub fn default_path() -> Option<PathBuf> {
-        active_path().ok().flatten()
-    }
-
-    /// Reads the file at [`Self::default_path`].
-    ///
-    /// # Errors
-    /// If it exists but cannot be read, or the selected context is missing.
-    pub fn load() -> Result<Self, Error> {
-        active_path()?.map_or_else(|| Ok(Self::default()), Self::load_from)
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `--context` and its alias `--stage`, which every command with a host and a key takes.
+//! `--stage` as an alias of `--context`, and the hints that name either flag.
 
 use std::ffi::OsString;
 
@@ -6,24 +6,12 @@ use clap::{
     Arg, ArgMatches, Command,
     error::{ContextKind, ContextValue},
 };
-use whisp_client::{
-    Connection,
-    contexts::{self, SelectedBy},
-};
+use whisp_client::{Connection, contexts::hints};
 
 const FLAG: &str = "context";
+pub(super) const OF_STAGE: &str = "context_of_stage";
 /// The ID of `--stage` where it only selects a context.
 pub(super) const STAGE_ALIAS: &str = "stage_context";
-
-/// Adds the flag at and below `command`.
-pub(super) fn add(command: Command) -> Command {
-    let command = command.mut_subcommands(add);
-    if !command.get_arguments().any(|argument| argument.get_long() == Some("apihost")) {
-        return command;
-    }
-    let help = "Use the host and key that `whisp context add` saved under this name [default: WHISP_CONTEXT]";
-    command.arg(Arg::new(FLAG).long(FLAG).value_name("NAME").help(help).help_heading("Connection"))
-}
 
 /// Adds `--stage` to each command that takes `--context` and has no such flag of its own.
 pub(super) fn add_stage_alias(command: Command) -> Command {
@@ -45,14 +33,30 @@ pub(super) fn stage(matches: &ArgMatches) -> Option<(String, Connection)> {
     own.or_else(|| stage(matches.subcommand()?.1))
 }
 
-/// Selects the context that the command line names.
-pub(super) fn apply(matches: &ArgMatches) {
-    contexts::hints::set_grammar(|words| words.first() != Some(&"context") && takes(words, FLAG));
+/// Makes the context of `selected` the default at and below `command`.
+pub(super) fn preselect(command: Command, selected: &Connection) -> Command {
+    command.mut_subcommands(|inner| preselect(inner, selected)).mut_args(|argument| {
+        let name = match argument.get_id().as_str() {
+            FLAG => selected.context.clone(),
+            OF_STAGE => selected.context_of_stage.clone(),
+            _ => None,
+        };
+        match name {
+            // clap takes only static text.
+            Some(name) => argument.default_value(&*name.leak()),
+            None => argument,
+        }
+    })
+}
+
+/// Lets suggested commands repeat the context that the command line names.
+pub(super) fn note_for_hints(matches: &ArgMatches) {
+    hints::set_grammar(|words| words.first() != Some(&"context") && takes(words, FLAG));
     if let Ok(Some(name)) = matches.try_get_one::<String>(FLAG) {
-        contexts::select(name, SelectedBy::Flag);
+        hints::note_context(name);
     }
     if let Some((_, verb)) = matches.subcommand() {
-        apply(verb);
+        note_for_hints(verb);
     }
 }
 

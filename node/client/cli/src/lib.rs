@@ -62,7 +62,7 @@ struct Cli {
 
 /// The whole grammar, for a program called `name`.
 pub fn grammar(name: &'static str) -> clap::Command {
-    let root = help::apply(wskdeploy::add_flags(context_flag::add(Cli::command().name(name))));
+    let root = help::apply(wskdeploy::add_flags(Cli::command().name(name)));
     let root = if name == "wsk" { hide_map_start(root) } else { examples::add(add_aliases(root)) };
     if server::installed().is_some() { root } else { client_only::add_notes(root) }
 }
@@ -84,7 +84,7 @@ struct Parsed {
 
 impl FromArgMatches for Parsed {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        context_flag::apply(matches);
+        context_flag::note_for_hints(matches);
         Ok(Self {
             cli: Cli::from_arg_matches(matches)?,
             stage: context_flag::stage(matches),
@@ -279,7 +279,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
     if let Some(refusal) = refusal.filter(|_| !is_help) {
         return refusal.report().into();
     }
-    let Parsed { cli, stage, namespace } = match parsed {
+    let mut parsed = match parsed {
         Ok(parsed) => parsed,
         Err(mut error) => {
             if error.kind() == ErrorKind::InvalidSubcommand {
@@ -300,10 +300,19 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
     if name == "whisp" {
         whisp_client::commands::explain::install();
     }
-    if let Some(Err(error)) = stage.map(|(name, connection)| whisp_project::select_stage_context(&name, &connection)) {
-        error.report();
-        return error.exit_code().into();
+    if let Some((stage, connection)) = parsed.stage.take() {
+        let selected = match whisp_project::select_stage_context(&stage, &connection) {
+            Ok(selected) => selected,
+            Err(error) => {
+                error.report();
+                return error.exit_code().into();
+            }
+        };
+        // Each command has its own `Connection`, which only the parser can reach.
+        let root = context_flag::preselect(grammar(name), &selected);
+        parsed = lenient::parse::<Parsed>(root, &arguments).expect("a default keeps a command line valid");
     }
+    let Parsed { cli, namespace, .. } = parsed;
     if let Some(Err(error)) = namespace.map(|expected| expected.check()) {
         error.report();
         return error.exit_code().into();

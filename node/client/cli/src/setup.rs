@@ -52,7 +52,7 @@ pub fn run(Arguments { user, example, force, timeout, target }: Arguments) -> Re
     let NamespaceCredentials { namespace, credentials } = find_or_create(&target, &user)?;
     let key = credentials.to_string();
 
-    let path = whisp_client::contexts::active_path().map_err(|error| CliError::Usage(error.to_string()))?;
+    let path = whisp_client::contexts::active_path(None).map_err(|error| CliError::Usage(error.to_string()))?;
     // The admin socket is not needed from here on.
     #[cfg(unix)]
     let path = sudo::become_invoker(path).context("cannot switch to the user who ran sudo")?;

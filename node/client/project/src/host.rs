@@ -5,9 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use protocol::{RawJson, annotations::FEED};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use whisp_client::{
-    Client, Connection, Error, Name, Properties, Route, host_messages, scalars, swagger::foreign_targets,
-};
+use whisp_client::{Client, Connection, Error, Name, Route, host_messages, scalars, swagger::foreign_targets};
 use whisp_public_api::bodies::versions::VersionSummary;
 
 use crate::project::{DEFAULT_PACKAGE, in_package, split_package};
@@ -28,8 +26,6 @@ pub(crate) struct Host {
     pub hides_values: bool,
     /// How long a rollout is watched without a response. The node of `whisp dev` never returns, so that gets no time.
     pub reconnect_timeout: Duration,
-    /// OpenWhisk's gateway needs some token, and Whisp ignores it.
-    gateway_token: String,
 }
 
 /// An entity of any collection, as a GET or a listing returns it.
@@ -207,17 +203,12 @@ impl Host {
             shows_own_parameters: role.is_some(),
             hides_values: matches!(role.as_deref(), Some("viewer" | "invoker")),
             reconnect_timeout: Duration::ZERO,
-            gateway_token: "DUMMY TOKEN".to_owned(),
         })
     }
 
     /// Connects as the flags, the environment and `.wskprops` say.
     pub fn open(connection: &Connection) -> Result<Self, Error> {
-        let mut host = Self { reconnect_timeout: RECONNECT_TIMEOUT, ..Self::connect(connection.client()?)? };
-        if let Some(token) = Properties::load()?.get("APIGW_ACCESS_TOKEN") {
-            token.clone_into(&mut host.gateway_token);
-        }
-        Ok(host)
+        Ok(Self { reconnect_timeout: RECONNECT_TIMEOUT, ..Self::connect(connection.client()?)? })
     }
 
     /// The entity `relative` of the key's namespace.
@@ -344,7 +335,7 @@ impl Host {
     pub fn gateway(&self, action: &str) -> Route {
         let tenant = self.client.key().split(':').next().unwrap_or_default();
         let route = Route::new(["web", "whisk.system", "apimgmt", action]);
-        route.query("accesstoken", &self.gateway_token).query("spaceguid", tenant)
+        route.query("accesstoken", self.client.gateway_token()).query("spaceguid", tenant)
     }
 
     /// The URL of a web action of the key's namespace.

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use whisp_client::{
-    Connection,
-    contexts::{self, SelectedBy},
+    Connection, contexts,
     destination::{ApiHosts, Destination},
 };
 
@@ -49,17 +48,20 @@ fn known_hosts(declared: Option<&ApiHosts>, context: &str) -> Result<Option<ApiH
 }
 
 impl StageChoice {
-    /// Makes `connection` use the stage's context, if this machine has it. It sends no request.
+    /// `connection` with the stage's context, if this machine has it. It sends no request.
     ///
     /// # Errors
     /// As [`Self::check`].
-    pub fn select(&self, connection: &Connection) -> Result<(), Error> {
-        let Some(stage) = self.stage()? else { return Ok(()) };
+    pub fn select(&self, connection: &Connection) -> Result<Connection, Error> {
+        let mut selected = connection.clone();
+        let Some(stage) = self.stage()? else { return Ok(selected) };
         contexts::hints::note_stage(&stage.name);
         if contexts::find(&stage.context)?.is_some() {
-            contexts::select(&stage.context, SelectedBy::Stage);
+            contexts::hints::note_context(&stage.context);
+            selected.context_of_stage = Some(stage.context.clone());
         }
-        self.check(&Destination::of(connection)?)
+        self.check(&Destination::of(&selected)?)?;
+        Ok(selected)
     }
 
     /// # Errors

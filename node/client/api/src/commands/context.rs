@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     Connection, Error, Properties,
-    connection::{self, HOST_VARIABLES, KEY_VARIABLES},
+    connection::{HOST_VARIABLES, KEY_VARIABLES},
     contexts::{self, DEFAULT},
     output,
 };
@@ -106,7 +106,7 @@ fn settings_as_flags(connection: &Connection) -> Result<Connection, Error> {
 }
 
 fn list(json: bool) -> Result<(), Error> {
-    let active = contexts::active()?;
+    let active = contexts::active(None)?;
     let mut entries = Vec::new();
     for name in contexts::names()? {
         let file = Properties::load_from(contexts::path(&name)?)?;
@@ -148,7 +148,7 @@ fn overriding_variable(name: &str) -> Result<Option<&'static str>, Error> {
     let of_hosts = HOST_VARIABLES.map(|variable| (variable, stored("APIHOST")));
     let of_keys = KEY_VARIABLES.map(|variable| (variable, stored("AUTH")));
     let differs = |&(variable, own): &(&str, Option<&str>)| {
-        connection::variable(variable).zip(own).is_some_and(|(value, own)| value.trim() != own)
+        Connection::default().variable(variable).zip(own).is_some_and(|(value, own)| value.trim() != own)
     };
     Ok([of_files, of_hosts, of_keys].concat().into_iter().find(differs).map(|(variable, _)| variable))
 }

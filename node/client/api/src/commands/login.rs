@@ -56,10 +56,11 @@ impl Login {
         if self.connection.auth.as_ref().is_some_and(|key| !key.is_empty()) {
             return Err(Error::Usage("`whisp login` takes no key; save one with `whisp property set --auth`".into()));
         }
-        if let Some(name) = connection::KEY_VARIABLES.into_iter().find(|name| connection::variable(name).is_some()) {
+        if let Some(name) = connection::KEY_VARIABLES.into_iter().find(|name| self.connection.variable(name).is_some())
+        {
             return Err(Error::Usage(format!("{name} would override the key of the sign-in; unset it")));
         }
-        let mut file = Properties::load()?;
+        let mut file = self.connection.properties()?;
         let path = file.path().ok_or_else(|| Error::Usage("No properties file; set WSK_CONFIG_FILE".to_owned()))?;
         let path = path.display().to_string();
         if !self.force && file.get("AUTH").is_some() && signed_in_key(&file).is_none() {
@@ -122,7 +123,7 @@ pub fn logout(connection: &Connection) -> Result<(), Error> {
     if connection.settings()?.key.is_none() {
         return Err(Error::Failed("You are not signed in".to_owned()));
     }
-    let (mut file, client) = (Properties::load()?, connection.client()?);
+    let (mut file, client) = (connection.properties()?, connection.client()?);
     let is_saved = signed_in_key(&file) == Some(client.key());
     match post::<Value>(&client, "logout", &json!({})) {
         Ok(_) => {}

@@ -116,7 +116,7 @@ pub fn run(command: Command) -> Result<(), Error> {
 }
 
 fn set(connection: &Connection, namespace: Option<String>, force: bool) -> Result<(), Error> {
-    let mut file = Properties::load()?;
+    let mut file = connection.properties()?;
     let is_replaceable = |key: &&str| *key == DEVELOPMENT_KEY || login::signed_in_key(&file).is_some();
     let old_key = file.get("AUTH").filter(|key| !is_replaceable(key)).map(str::to_owned);
     let changes = store(&mut file, connection, namespace)?;
@@ -181,7 +181,7 @@ fn checked(flag: &str, value: &str) -> Result<String, Error> {
 }
 
 fn unset(connection: &Connection, namespace: Option<String>) -> Result<(), Error> {
-    let mut file = Properties::load()?;
+    let mut file = connection.properties()?;
     let mut changes = Vec::new();
     for Property { flag, name, label, given } in properties(connection, namespace) {
         if given.as_deref() == Some("") {

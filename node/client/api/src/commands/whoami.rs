@@ -16,7 +16,7 @@ pub fn run(connection: &Connection) -> Result<(), Error> {
         .map_err(|error| error.context(format_args!("Unable to check the key at {host} (from {host_source})")))?;
     // A context whose host is overridden would name the wrong cluster.
     let sets_host = |name: &String| contexts::path(name).is_ok_and(|path| path.as_os_str() == host_source);
-    let context = contexts::active()?.filter(sets_host);
+    let context = contexts::active(connection.selected_context())?.filter(sets_host);
     if connection.json {
         return output::json(&json!({
             "namespace": namespace,

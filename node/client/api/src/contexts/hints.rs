@@ -3,18 +3,23 @@
 
 use std::sync::OnceLock;
 
-use super::{DEFAULT, SELECTED, active, find};
+use super::{DEFAULT, active, find};
 
 /// Says whether the command with these words, after the program's name, takes `--context`.
 pub type TakesContext = fn(&[&str]) -> bool;
 
 static TAKES_CONTEXT: OnceLock<TakesContext> = OnceLock::new();
+static CONTEXT: OnceLock<String> = OnceLock::new();
 static STAGE: OnceLock<String> = OnceLock::new();
 /// The key of the command's first client. A flag or a variable may have replaced the context's.
 static USED_KEY: OnceLock<String> = OnceLock::new();
 
 pub fn set_grammar(takes_context: TakesContext) {
     TAKES_CONTEXT.get_or_init(|| takes_context);
+}
+
+pub fn note_context(name: &str) {
+    CONTEXT.get_or_init(|| name.to_owned());
 }
 
 pub fn note_stage(name: &str) {
@@ -33,7 +38,7 @@ pub(crate) fn with_context(message: &str) -> String {
             matches!(words, ["deploy" | "rollback" | "undeploy", ..])
         });
     }
-    if let Some(((context, _), takes_context)) = SELECTED.get().zip(TAKES_CONTEXT.get()) {
+    if let Some((context, takes_context)) = CONTEXT.get().zip(TAKES_CONTEXT.get()) {
         message = add_flag(&message, &format!("--context {context}"), *takes_context);
     }
     message
@@ -41,8 +46,8 @@ pub(crate) fn with_context(message: &str) -> String {
 
 /// The named context whose key the command has used, unless the command line selects it.
 pub(crate) fn implicit_context() -> Option<String> {
-    let key = USED_KEY.get().filter(|_| SELECTED.get().is_none())?;
-    let name = active().ok()?.filter(|name| name != DEFAULT)?;
+    let key = USED_KEY.get().filter(|_| CONTEXT.get().is_none())?;
+    let name = active(None).ok()?.filter(|name| name != DEFAULT)?;
     let is_used = find(&name).ok()??.get("AUTH") == Some(key.as_str());
     is_used.then_some(name)
 }

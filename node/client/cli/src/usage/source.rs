@@ -4,10 +4,14 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::
 use whisp_admin_api::UsageReport;
 use whisp_client::{Connection, DEFAULT_NAMESPACE, Error, Route, destination::Destination, output};
 
-use crate::{CliError, Target, client, context_flag::STAGE_ALIAS, server};
+use crate::{
+    CliError, Target, client,
+    context_flag::{OF_STAGE, STAGE_ALIAS},
+    server,
+};
 
 /// The IDs of the flags that only one of the two APIs takes.
-const KEY_FLAGS: [&str; 5] = ["apihost", "auth", "insecure", "context", STAGE_ALIAS];
+const KEY_FLAGS: [&str; 6] = ["apihost", "auth", "insecure", "context", OF_STAGE, STAGE_ALIAS];
 const ADMIN_FLAGS: [&str; 3] = ["data_dir", "url", "token_file"];
 
 type Parameters = [(&'static str, String)];
@@ -90,6 +94,8 @@ impl FromArgMatches for Source {
             auth: matches.get_one("auth").cloned(),
             ca_file: matches.get_one("ca_file").cloned(),
             insecure: matches.get_flag("insecure"),
+            context: matches.get_one("context").cloned(),
+            context_of_stage: matches.get_one(OF_STAGE).cloned(),
             ..Connection::default()
         })))
     }

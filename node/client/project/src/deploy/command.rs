@@ -178,12 +178,12 @@ impl UndeployArguments {
         mut problems: Vec<Problem>,
         plan: impl FnOnce(&Host) -> Result<Plan, Error>,
     ) -> Result<(Host, Plan), Error> {
-        project.stage.select(&self.connection)?;
+        let connection = project.stage.select(&self.connection)?;
         if let Some(file) = project.deployment_file.as_ref().filter(|_| !self.connection.json) {
             output::stderr_line(&one_line(&format!("using the deployment file {file}")));
         }
         project.warnings.iter().for_each(output::warning);
-        let planned = Host::open(&self.connection).map_err(Error::from).and_then(|host| {
+        let planned = Host::open(&connection).map_err(Error::from).and_then(|host| {
             let mismatches = namespace_problems(&host, project);
             // What the wrong namespace lacks would only mislead.
             if !mismatches.is_empty() && matches!(project.stage, StageChoice::Chosen(_)) {

@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: RollbackArguments) -> Result<(), Error> {
     // For this purpose, no code is loaded.
     let Reading { project, mut problems, .. } =
         files.at(path.as_deref()).or_enclosing().read(Purpose::Undeploy, &mut Vec::new())?;
-    project.stage.select(&connection)?;
+    let connection = project.stage.select(&connection)?;
     let host = Host::open(&connection)?;
     problems.extend(namespace_problems(&host, &project));
     if !problems.is_empty() {

@@ -108,7 +108,7 @@ impl Arguments {
         let connection = &self.connection;
         first_given(&[
             ("--apihost", connection.apihost.is_some()),
-            ("--context", whisp_client::contexts::is_selected_by_flag()),
+            ("--context", connection.context.is_some()),
             ("--auth", connection.auth.is_some()),
             ("--apiversion", connection.apiversion.is_some()),
             ("--ca-file", connection.ca_file.is_some()),

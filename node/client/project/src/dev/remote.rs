@@ -48,13 +48,13 @@ struct RemoteTarget {
 /// `namespace` is empty if the user has named none.
 pub(super) fn run(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
     let (files, directory) = arguments.files.or_app()?;
-    match files.read(Purpose::ListFiles, &mut Vec::new()) {
+    let connection = match files.read(Purpose::ListFiles, &mut Vec::new()) {
         Ok(reading) => reading.project.stage.select(&arguments.connection)?,
         Err(error) if files.stage.is_some() => return Err(error),
         // The session reports it, and waits for a fix.
-        Err(_) => {}
-    }
-    let host = Host::open(&arguments.connection)?;
+        Err(_) => arguments.connection.clone(),
+    };
+    let host = Host::open(&connection)?;
     check_namespace(&host, namespace)?;
 
     let exit_message = exit_message(&host, &files);

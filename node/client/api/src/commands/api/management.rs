@@ -5,13 +5,11 @@ use std::fmt::Display;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::{Client, Error, Method, Properties, Route};
+use crate::{Client, Error, Method, Route};
 
 const VERBS: [&str; 8] = ["GET", "PUT", "POST", "DELETE", "PATCH", "HEAD", "OPTIONS", "ANY"];
 /// Where a path has its operation for the verb `ANY`.
 const ANY_KEY: &str = "x-whisp-any-method";
-/// OpenWhisk's gateway actions need some access token, and Whisp ignores it.
-const PLACEHOLDER_TOKEN: &str = "DUMMY TOKEN";
 
 pub(super) type Query = Vec<(&'static str, String)>;
 
@@ -24,7 +22,7 @@ pub(super) fn call(
     body: Option<&Value>,
 ) -> Result<Value, Error> {
     let route = Route::new(["web", "whisk.system", "apimgmt", &format!("{action}.http")])
-        .query("accesstoken", Properties::load()?.get("APIGW_ACCESS_TOKEN").unwrap_or(PLACEHOLDER_TOKEN))
+        .query("accesstoken", client.gateway_token())
         .query("spaceguid", client.key().split_once(':').map_or("", |(uuid, _secret)| uuid));
     let route = query.iter().fold(route, |route, (name, value)| route.query(name, value));
     let reply = client.send(method, &route, body.map(|body| body.to_string().into_bytes()))?;

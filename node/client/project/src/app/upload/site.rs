@@ -12,7 +12,7 @@ use std::{
 };
 
 use whisp_client::{
-    Properties,
+    contexts,
     source::{IGNORE_FILE, filter, packed},
     text,
 };
@@ -146,7 +146,7 @@ impl<'a> Site<'a> {
     /// What this command reads, and what `whisp deploy` would read in the site's directory or above it.
     fn used_from_outside(&self) -> UsedFiles {
         let mut used = self.scope.used_files.to_vec();
-        used.extend(Properties::default_path().map(|path| (path, FileUse::Configuration)));
+        used.extend(contexts::all_paths().into_iter().map(|path| (path, FileUse::Configuration)));
         for directory in self.directory.ancestors() {
             let paths = MANIFESTS.iter().map(|name| directory.join(name)).filter(|path| path.is_file());
             let manifests = paths.filter_map(|path| read_yaml(&path).ok());
