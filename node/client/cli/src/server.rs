@@ -1,5 +1,6 @@
 //! What the server adds to the command line: the commands that need its code, and the way to a node on this machine.
 
+pub(crate) mod backup;
 pub mod runtimes;
 
 use std::{fs::File, path::Path, sync::OnceLock, time::Duration};
@@ -8,10 +9,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use reqwest::blocking::ClientBuilder;
 use whisp_admin_api::Problem;
 
-use crate::{
-    CliError, client_only,
-    cluster::backup::{Backup, BackupKey, Restore},
-};
+use self::backup::{Backup, BackupKey, Restore};
+use crate::{CliError, client_only};
 
 /// A static, because clap builds the grammar in functions that take no context. Empty in the client.
 static SERVER: OnceLock<&'static dyn Server> = OnceLock::new();

@@ -6,7 +6,7 @@
 //! | `version_flags`, `losses` | The flags and the detected settings that a new version would lose |
 //! | `upload` | Which files go into the archive |
 //! | `bundle` | Plans with `whisp-plan` and zips, without a host |
-//! | `fit`, `local_go` | Adapt a bundle to a host that cannot execute its plan |
+//! | `fit`, `local_go` | Adapt a bundle to a host that cannot build it |
 //! | `own_image` | Apps from a Dockerfile or an image archive |
 //! | `recipe` | What a deployment of the source lacks of the Dockerfile |
 //! | `completeness`, `database_variables` | Refuse an app that would lose its data, or lack what its project declares |
@@ -15,6 +15,7 @@
 //! | `certificates` | Waits for their certificates |
 //! | `ingress` | Who may reach an app, and `whisp app access` |
 //! | `declared_access` | Keeps `whisp app deploy` from publishing an app that a manifest restricts |
+//! | `dependents` | What replacing or deleting an app would cost |
 //! | `release`, `commit` | Store a version, with its Git commit |
 //! | `rollout` | Watches the cluster put a version into service |
 //! | `versions`, `env_command` | `whisp app versions`, `rollback`, `restart` and `abort`; `whisp app env` |
@@ -27,6 +28,7 @@ pub(crate) mod commit;
 pub(crate) mod completeness;
 mod database_variables;
 mod declared_access;
+pub(crate) mod dependents;
 mod deploy;
 mod describe;
 mod env_command;

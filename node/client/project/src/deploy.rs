@@ -13,6 +13,7 @@
 //! | `variable_files` | Stops at code that would lack the variables of a local file such as `.env` |
 //! | `host_names` | Chooses and checks the host names of apps |
 //! | `purged` | Stops at an entity that calls a purged namespace |
+//! | `suggestion` | Suggests a name for a reference that leads nowhere |
 //! | `advice` | Warns of what a valid plan probably does not intend |
 //! | `closing` | Orders the steps around the APIs that close their actions' own URLs |
 //! | `builds` | Plans plain actions with their builds |
@@ -56,6 +57,7 @@ mod runtimes;
 mod schedules;
 mod stamp;
 mod step;
+mod suggestion;
 mod triggers;
 mod variable_files;
 

@@ -5,8 +5,6 @@ use std::{collections::BTreeMap, path::Path};
 
 use whisp_client::{output, text};
 
-use crate::app::settings::check_variable;
-
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A line number and a message, which never quotes the file.
@@ -115,6 +113,19 @@ fn quoted(text: &str, quote: char) -> Result<ParsedValue<'_>, &'static str> {
     match line.trim().chars().next() {
         None | Some('#') => Ok(ParsedValue { text: value, warning, rest }),
         Some(_) => Err("text follows the closing quote"),
+    }
+}
+
+/// Fails unless `name` can be that of an environment variable that a user sets.
+pub(crate) fn check_variable(name: &str) -> Result<(), String> {
+    let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if !is_word || !name.starts_with(|c: char| !c.is_ascii_digit()) {
+        // The text may be a secret that was typed in the wrong place.
+        return Err("a variable's name has only letters, digits and `_`, and does not start with a digit".to_owned());
+    }
+    match name {
+        "PORT" => Err("Whisp sets PORT itself; use --port for a server that listens elsewhere".to_owned()),
+        _ => Ok(()),
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde_json::{Value, value::RawValue};
-use whisp_client::{output, platform, scalars, swagger, text};
+use whisp_client::{output, platform, scalars};
 use whisp_plan::{RefusalKind, shell};
 
 use crate::{
@@ -16,10 +16,10 @@ use crate::{
     init::project_name,
     manifest::{self, Context, FORMATS, FileUse, Param, Purpose, Reading},
     problem::{Location, one_line},
+    text_file::read_text,
     yaml::{self, Node},
 };
 
-const MAX_FILE_BYTES: u64 = 32 << 20;
 pub(crate) const MANIFESTS: [&str; 2] = ["manifest.yaml", "manifest.yml"];
 pub(crate) const DEPLOYMENT_FILES: [&str; 2] = ["deployment.yaml", "deployment.yml"];
 
@@ -309,10 +309,6 @@ fn absolute(path: &Path) -> Result<PathBuf, Error> {
     path::absolute(platform::simplified(path)).map_err(|error| Error::io("locate", path, error))
 }
 
-fn read_text(path: &Path, name: &str) -> Result<String, Problem> {
-    text::read(path, MAX_FILE_BYTES).map_err(|error| Location::whole(name).problem(error.to_string()))
-}
-
 pub(crate) fn read_yaml(path: &Path) -> Result<Node, Problem> {
     let name = path.to_string_lossy();
     yaml::parse(&name, &read_text(path, &name)?)
@@ -330,11 +326,6 @@ pub(crate) fn is_in_project(folder: &Path, name: &str) -> bool {
 fn member<'n>(mapping: &'n Node, key: &str) -> Option<&'n Node> {
     let yaml::Content::Map(entries) = &mapping.content else { return None };
     entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
-}
-
-/// Reads a Swagger or OpenAPI file. Problems call it `name`.
-pub(crate) fn read_api(path: &Path, name: &str) -> Result<Value, Problem> {
-    swagger::parse(name, &read_text(path, name)?)
 }
 
 /// Reads JSON or YAML without expanding variables. Problems call the file `name`.

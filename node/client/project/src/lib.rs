@@ -39,6 +39,7 @@ mod settings;
 mod stage;
 mod stage_context;
 mod swagger;
+mod text_file;
 mod yaml;
 
 pub use self::{

@@ -27,7 +27,7 @@ use super::{
     bundle::{AppSource, Bundle},
     certificates, commit,
     completeness::Surroundings,
-    describe,
+    dependents, describe,
     environment::{self, Changes},
     hosts::{self, Hosts},
     ingress::{self, RedirectFlags},
@@ -42,7 +42,6 @@ use super::{
 };
 use crate::{
     Error,
-    deploy::dependents,
     files::MANIFESTS,
     host::{Host, Lookup, Parameter, Stored},
     manifest::FileUse,

@@ -11,7 +11,6 @@ use whisp_client::{
 };
 use whisp_plan::sqlite::Variables;
 
-use super::settings::check_variable;
 use crate::{dotenv, host::Parameter};
 
 const HEADING: &str = "Environment (kept by later deployments)";
@@ -50,7 +49,7 @@ pub(super) fn read(files: &[PathBuf], assignments: &[String], flag: &str) -> Res
     }
     for text in assignments {
         let (name, value) = text.split_once('=').map_or((text.as_str(), None), |(name, value)| (name, Some(value)));
-        check_variable(name)
+        dotenv::check_variable(name)
             .and_then(|()| reserved::check_for_app(name))
             .map_err(|cause| format!("{flag}: {cause}"))?;
         let value = value.map(str::to_owned).or_else(|| env::var(name).ok());

@@ -27,10 +27,9 @@ use whisp_public_api::bodies::{
     tasks::TaskSummary,
 };
 
-use super::{hosts::Hosts, ingress, is_app, own_name, schedule, tags};
+use super::{dependents::confirm_deletion, hosts::Hosts, ingress, is_app, own_name, schedule, tags};
 use crate::{
     Error,
-    deploy::dependents::confirm_deletion,
     host::{self, Host, Stored},
 };
 

@@ -5,14 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use whisp_client::{ApiError, Error, Reply, Route, output};
+use whisp_client::{ApiError, Error, Reply, Route, output, signals};
 use whisp_public_api::bodies::rollouts::{RolloutPhase, RolloutStatus};
 
 use super::tasks::output::{Destination, Follower};
-use crate::{
-    dev::signals,
-    host::{self, Host},
-};
+use crate::host::{self, Host};
 
 /// The interval grows with the time waited, so that a quick rollout is noticed at once.
 const MIN_POLL: Duration = Duration::from_millis(10);

@@ -124,16 +124,3 @@ impl Settings {
 pub(crate) fn form(name: &str) -> Option<Form> {
     FORMS.into_iter().find(|form| form.as_str().eq_ignore_ascii_case(name))
 }
-
-/// Fails unless `name` can be that of an environment variable that a user sets.
-pub(crate) fn check_variable(name: &str) -> Result<(), String> {
-    let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if !is_word || !name.starts_with(|c: char| !c.is_ascii_digit()) {
-        // The text may be a secret that was typed in the wrong place.
-        return Err("a variable's name has only letters, digits and `_`, and does not start with a digit".to_owned());
-    }
-    match name {
-        "PORT" => Err("Whisp sets PORT itself; use --port for a server that listens elsewhere".to_owned()),
-        _ => Ok(()),
-    }
-}

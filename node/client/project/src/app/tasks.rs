@@ -16,6 +16,7 @@ use whisp_client::{
     oldest_host,
     output::{self as terminal, bold},
     platform,
+    signals::{INTERRUPTED, on_stop},
 };
 use whisp_plan::shell::quote;
 use whisp_public_api::bodies::{
@@ -26,11 +27,7 @@ use whisp_public_api::bodies::{
 
 use self::output::{Destination, Follower};
 use super::{manage::Target, own_name, processes::parse_duration};
-use crate::{
-    Error,
-    dev::signals::{INTERRUPTED, on_stop},
-    host::Host,
-};
+use crate::{Error, host::Host};
 
 /// The exit codes of `timeout`: the time limit was reached, or the command has no code of its own to report.
 const TIMED_OUT: u8 = 124;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use whisp_client::{output, platform};
+use whisp_client::{output, platform, signals};
 
 use super::{
     Operation, Plan, Report, closing,
@@ -11,7 +11,7 @@ use super::{
     restore::Journal,
     step::Step,
 };
-use crate::{EntityKind, Error, Project, dev::signals, host::Host, project::split_package};
+use crate::{EntityKind, Error, Project, host::Host, project::split_package};
 
 const NOTHING_CHANGED: &str = "nothing was changed";
 

@@ -179,14 +179,14 @@ impl<'a> Planner<'a> {
                 format!("the {noun} `{reference}` would be deleted, as the manifest no longer declares it")
             }
             Target::Host(Lookup::Missing | Lookup::OtherKind) if reference.namespace.is_some() => {
-                let similar = crate::problem::suggestion_of_host(&self.host.client, collection, reference);
+                let similar = super::suggestion::of_host(&self.host.client, collection, reference);
                 format!("the host has no {noun} `{reference}` that this namespace may use{similar}")
             }
             Target::Host(Lookup::Missing | Lookup::OtherKind) => {
                 let names = self.declared.keys().filter(|id| id.0 == collection).map(|id| id.1.as_str());
                 let mut similar = suggestion(&reference.name, names);
                 if similar.is_empty() {
-                    similar = crate::problem::suggestion_of_host(&self.host.client, collection, reference);
+                    similar = super::suggestion::of_host(&self.host.client, collection, reference);
                 }
                 format!("neither the manifest nor the host has the {noun} `{reference}`{similar}")
             }

@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use whisp_client::output;
+use whisp_client::{output, signals};
 
-use crate::{Error, dev::signals};
+use crate::Error;
 
 /// The default never fires.
 #[derive(Clone, Default)]

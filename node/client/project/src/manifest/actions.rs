@@ -14,7 +14,7 @@ use super::{
     overrides::Target,
 };
 use crate::{
-    app::settings::check_variable,
+    dotenv::check_variable,
     project::{Action, Entity, Input, Inputs, LIMITS, Limit, Reference, Spec, in_package},
     yaml::{Content, Entry, Node, plain_value},
 };

@@ -7,10 +7,10 @@ use whisp_client::swagger::OWN_URL_VALUES;
 
 use super::{FileUse, Purpose, Reader, keys::ROUTE_KEYS};
 use crate::{
-    files::read_api,
     problem::Location,
     project::{Entity, Route, Spec, route_name},
     swagger::METHODS,
+    text_file::read_text,
     yaml::{Entry, Node},
 };
 
@@ -87,7 +87,8 @@ impl Reader<'_> {
 
     /// The document in a Swagger or OpenAPI file, as the gateway stores it.
     fn swagger(&self, path: &Path, file: &str) -> Result<Value, String> {
-        let document = read_api(path, file).map_err(|problem| problem.to_string())?;
+        let document = read_text(path, file).and_then(|text| whisp_client::swagger::parse(file, &text));
+        let document = document.map_err(|problem| problem.to_string())?;
         if self.context.purpose == Purpose::Undeploy && document["openapi"].is_null() {
             return Ok(document);
         }

@@ -28,6 +28,7 @@ use crate::{
         settings::{self, Settings},
         tags,
     },
+    dotenv::check_variable,
     project::{Action, App, Entity, Input, Inputs, Spec, in_package},
     yaml::{Entry, Node, plain_value},
 };
@@ -206,7 +207,7 @@ impl Reader<'_> {
         let merged: BTreeMap<&str, &Entry> = entries.iter().chain(&overrides).map(|it| (&*it.key, it)).collect();
         let mut variables = Inputs::new();
         for Entry { key, at, value } in merged.into_values() {
-            if let Err(cause) = settings::check_variable(key).and_then(|()| reserved::check_for_app(key)) {
+            if let Err(cause) = check_variable(key).and_then(|()| reserved::check_for_app(key)) {
                 self.error(at, with_keys(&cause));
             }
             let param = self.overrides.param(&mut self.context.params, key).map(|param| as_text(param.take()));
