@@ -5,6 +5,43 @@
 //! On its own, this crate is the client. The server adds the socket and commands such as `whisp start` by implementing
 //! [`server::Server`].
 //!
+//! A module uses only those above it in this table, and a test checks that.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `table` | Tables for the terminal |
+//! | `confirm` | Asks for consent to what cannot be undone |
+//! | `lenient` | Lets flags and variables accept what people type |
+//! | `target` | [`Target`]: the flags that select a node |
+//! | `client_only` | What the client says about the commands that need the server |
+//! | `server` | What the server adds to the command line |
+//! | `client` | Requests to the admin API |
+//! | `context_flag` | `--stage` as an alias of `--context` |
+//! | `kebab_case` | Aliases of flags |
+//! | `verbs` | Synonyms of verbs, and suggestions for an unknown command |
+//! | `examples` | Examples for the help |
+//! | `help` | The top-level help |
+//! | `wsk` | Accepts the command lines of `wsk` and `wskadmin` |
+//! | `wskdeploy` | Accepts those of `wskdeploy` |
+//! | `name_completion` | Completes the names of entities |
+//! | `shell` | `whisp completions` and `whisp man` |
+//! | `schema` | `whisp schema` |
+//! | `admin_token` | `whisp admin-token` |
+//! | `audit` | `whisp audit` and `whisp cluster audit` |
+//! | `notify` | `whisp notify` and `whisp cluster notify` |
+//! | `cluster` | `whisp cluster` |
+//! | `domains` | `whisp domain` |
+//! | `images` | `whisp image` |
+//! | `toolchains` | `whisp toolchain` |
+//! | `limits` | `whisp limits` |
+//! | `nodes` | `whisp node` |
+//! | `status` | `whisp status` |
+//! | `tls` | `whisp tls` |
+//! | `token` | `whisp token` |
+//! | `usage` | `whisp usage` |
+//! | `user` | `whisp user` |
+//! | `setup` | `whisp setup` |
+//!
 //! Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 node unreachable, 4 node removed. The commands for
 //! namespaces use those of `wsk`.
 
@@ -20,6 +57,8 @@ mod examples;
 mod help;
 mod images;
 mod kebab_case;
+#[cfg(test)]
+mod layering;
 pub mod lenient;
 mod limits;
 mod name_completion;

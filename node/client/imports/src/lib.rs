@@ -5,19 +5,24 @@
 //! project, the files that declare the packages, and a small entry at the top which any runtime can load. A
 //! [`FunctionLayout`](whisp_plan::FunctionLayout) tells the node's build what to install and compile.
 //!
-//! | module | job |
+//! A module uses only those above it in this table, and a test checks that.
+//!
+//! | Module | Job |
 //! | --- | --- |
-//! | `javascript`, `python` | parse, resolve, and lay out the upload |
-//! | `syntax` | what their parsers share |
-//! | `findings` | the files and problems that a search has found |
-//! | `doubts` | whether code looks as if it could not load |
-//! | `paths` | where a project ends |
+//! | `paths` | Where a project ends |
+//! | `syntax` | What the parsers share |
+//! | `findings` | The files and problems that a search has found |
+//! | `doubts` | Whether code looks as if it could not load |
+//! | `javascript` | Parses and resolves JavaScript and TypeScript, and lays out the upload |
+//! | `python` | The same for Python |
 //!
 //! It reads files, runs nothing and uses no network.
 
 mod doubts;
 mod findings;
 mod javascript;
+#[cfg(test)]
+mod layering;
 mod paths;
 mod python;
 mod syntax;

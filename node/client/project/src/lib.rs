@@ -1,21 +1,34 @@
 //! Projects: a manifest in wskdeploy's format, and the commands that work on one.
 //!
+//! A module uses only those above it in this table, and a test checks that. The exception is `app`: reading a manifest
+//! bundles its apps, and bundling a site reads the manifests around it, to withhold their files.
+//!
 //! | Module | Job |
 //! | --- | --- |
-//! | `files` | [`ProjectFiles`]: finds a project's files and loads it |
-//! | `yaml`, `manifest` | Parse and validate a manifest |
-//! | `project` | [`Project`]: the entities that it declares |
-//! | `stage` | Selects a stage's context, and refuses other clusters |
-//! | `deploy` | `whisp deploy` and `undeploy`, and the [`Deployer`] |
-//! | `app` | `whisp app`, and what deploys a manifest's apps |
-//! | `secret`, `dotenv` | `whisp secret`, and `.env` files |
-//! | `schedule`, `function_schedule` | `whisp schedule`, and the entities of a function's `schedule` |
-//! | `export` | `whisp export` |
-//! | `init`, `dev` | `whisp init` and `whisp dev` |
-//! | `host`, `feed`, `swagger` | Read the entities, feeds and APIs of a host |
-//! | `rolled_back` | Warns of a deployment that undoes a rollback |
+//! | `problem` | Each [`Problem`] with its line |
+//! | `error` | [`Error`] |
+//! | `text_file` | Reads a file of a project |
+//! | `yaml` | Reads and writes YAML |
+//! | `dotenv` | `.env` files, and the names of variables |
 //! | `marker` | The annotation that a deployment leaves for the next one |
-//! | `error`, `problem` | [`Error`], and each [`Problem`] with its line |
+//! | `stage` | Selects a stage's context, and refuses other clusters |
+//! | `project` | [`Project`]: the entities that a manifest declares |
+//! | `host` | Reads the entities of a host |
+//! | `feed` | Reads its feeds |
+//! | `swagger` | Reads its APIs |
+//! | `rolled_back` | Warns of a deployment that undoes a rollback |
+//! | `function_schedule` | The entities of a function's `schedule` |
+//! | `settings` | Checks the settings of entities |
+//! | `init` | `whisp init` |
+//! | `manifest` | Parses and validates a manifest |
+//! | `files` | [`ProjectFiles`]: finds a project's files and loads it |
+//! | `stage_context` | `--stage` for the commands that read no manifest |
+//! | `app` | `whisp app`, and what deploys a manifest's apps |
+//! | `schedule` | `whisp schedule` |
+//! | `secret` | `whisp secret` |
+//! | `deploy` | `whisp deploy` and `undeploy`, and the [`Deployer`] |
+//! | `export` | `whisp export` |
+//! | `dev` | `whisp dev` |
 
 mod app;
 mod deploy;
@@ -28,6 +41,8 @@ mod files;
 mod function_schedule;
 mod host;
 mod init;
+#[cfg(test)]
+mod layering;
 mod manifest;
 mod marker;
 mod problem;
