@@ -17,7 +17,8 @@ use raft_store::Store;
 pub use whisp_base::metrics::{list, render};
 use whisp_base::{background::LoopMetrics, metrics::list::Metric};
 use whisp_containers::Pools;
-use whisp_invoke::{Invoker, NodeDemand, telemetry::stderr};
+use whisp_invoke::{Invoker, NodeDemand};
+use whisp_logging::stderr;
 
 /// Media type of [`render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -163,7 +163,7 @@ impl Node {
             let will_rejoin = matches!(outcome, Err(NodeError::Removed(_))) && files.is_handing_over();
             match &outcome {
                 Err(_) if will_rejoin => tracing::warn!("resuming the handover of the previous stop before rejoining"),
-                Ok(()) => whisp_invoke::telemetry::expect_stop(),
+                Ok(()) => whisp_logging::expect_stop(),
                 Err(NodeError::Removed(_)) => {
                     tracing::warn!("this node was removed; keep it running and keep its data until it exits");
                 }

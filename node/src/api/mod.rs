@@ -31,7 +31,7 @@ use actix_web::{
 use protocol::{TransactionId, messages};
 use whisp_base::clock;
 use whisp_cluster::raft::{Freshness, PROPOSE_TIMEOUT};
-use whisp_invoke::telemetry::{Transaction, in_transaction};
+use whisp_logging::{Transaction, in_transaction};
 use whisp_public_api::routes::{ApiRoute, NodeRoute, RouteTable};
 
 pub use self::transport::{framing, metrics::HttpMetrics, serving::Serving};

@@ -39,7 +39,6 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use whisp_containers::manifest::Manifest;
-use whisp_invoke::telemetry;
 
 use self::report::Report;
 use super::{CliError, start};
@@ -70,8 +69,8 @@ pub fn run(flags: &ArgMatches, json: bool) -> Result<(), CliError> {
 fn load(arguments: start::Arguments) -> Result<(NodeConfig, Manifest), String> {
     let config = arguments.load().map_err(|error| error.to_string())?;
     // The back end's log would interleave with the report, so it is shown only on request.
-    if std::env::var_os(telemetry::FILTER_VARIABLE).is_some() {
-        telemetry::init(config.log_format).map_err(|error| error.to_string())?;
+    if std::env::var_os(whisp_logging::FILTER_VARIABLE).is_some() {
+        whisp_logging::init(config.log_format).map_err(|error| error.to_string())?;
     }
     let manifest = match &config.containers.runtimes_manifest {
         None => Manifest::upstream(),

@@ -24,7 +24,7 @@ use whisp_cli::{
     CliError,
     server::{self, NodeFlags, Server, ServerCommand},
 };
-use whisp_invoke::telemetry::stderr;
+use whisp_logging::stderr;
 use whisp_project::LocalNode;
 
 use crate::admin::problems::startup;

@@ -5,7 +5,6 @@ use std::{io, path::PathBuf};
 use clap::builder::EnumValueParser;
 use whisp_admin_api::NodeRole;
 use whisp_cli::lenient::Trimmed;
-use whisp_invoke::telemetry;
 
 use super::{CliError, auto_address, service};
 use crate::{
@@ -142,7 +141,7 @@ impl Arguments {
 /// Runs a node until it is told to stop.
 pub fn run(arguments: Arguments) -> Result<(), CliError> {
     let config = arguments.load()?;
-    telemetry::init_queued(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
+    whisp_logging::init_queued(config.log_format).map_err(|error| CliError::Usage(error.to_string()))?;
     whisp_base::allocations::count_if_wanted().map_err(|error| CliError::Failed(error.into()))?;
     Node::serve(config).map_err(|error| match error {
         NodeError::Removed(_) | NodeError::Rejected(_) => CliError::Removed(error.to_string()),

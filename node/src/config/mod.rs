@@ -63,7 +63,8 @@ use whisp_containers::backend::process::{ProcessOptions, images::ImageSettings};
 pub use whisp_containers::config::{BackendChoice, Containers, Docker, Prewarm};
 use whisp_entities::encryption::Keyring;
 use whisp_invoke::config::Tracing;
-pub use whisp_invoke::config::{Activations, LogFormat, StoreLevel};
+pub use whisp_invoke::config::{Activations, StoreLevel};
+pub use whisp_logging::LogFormat;
 
 pub(crate) use self::{address::Address, containers::ApiHost, labels::parse_role};
 pub use self::{

@@ -10,7 +10,7 @@ use whisp_cluster::membership::{
     bootstrap::{self, EnterError},
     removal::standing::{self, GetStanding, Standing},
 };
-use whisp_invoke::telemetry::stderr;
+use whisp_logging::stderr;
 use whisp_transport::{
     keyring::Keyring,
     peers::{PeerError, Peers, Runtimes},

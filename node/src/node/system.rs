@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use whisp_invoke::telemetry::stderr;
+use whisp_logging::stderr;
 
 /// Ends the process with 1 unless it has ended within `timeout`. A disk that hangs would block the closing of the store.
 pub(super) fn exit_despite_hanging_disk(timeout: Duration) {

@@ -6,7 +6,7 @@ use actix_web::dev::ServerHandle;
 use prometheus_client::registry::Registry;
 use whisp_invoke::{
     Invoker,
-    telemetry::{export::SpanCounts, tracer::Tracer},
+    traces::{Tracer, export::SpanCounts},
 };
 
 use super::{NodeError, bind, open};

@@ -60,17 +60,6 @@ pub struct Tracing {
     pub follow_caller: bool,
 }
 
-/// Log output format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// Human-readable text.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
-}
-
 /// Settings of invocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvokeConfig {

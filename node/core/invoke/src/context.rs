@@ -61,9 +61,10 @@ use crate::{
     job::{entry_of, failure},
     large_payloads::is_large,
     logs::AppLogs,
-    telemetry::{in_this_transaction, tracer::Tracer},
+    traces::Tracer,
     usage::{CalledAction, EndedCall, Meter},
 };
+use whisp_logging::in_this_transaction;
 
 /// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
 pub(crate) const ARGUMENT_BYTES: usize = 128 << 20;

@@ -29,9 +29,9 @@ use crate::{
     activations::record::{self, Times},
     api_key,
     stream::{Opened, Sink},
-    telemetry::Transaction,
     web::{self, HttpOutcome, Responder},
 };
+use whisp_logging::Transaction;
 
 /// A validated request to run an action.
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@
 //! | `media_type` | the media types of bodies |
 //! | `large_payloads` | the budgets for large payloads |
 //! | `web` | the rules for the results of web actions |
-//! | [`telemetry`] | logging contexts and traces |
+//! | [`traces`] | the spans of requests and activations, and their export |
 //! | `grants` | the tokens with which containers reach their state |
 //! | `logs` | the output of apps, of idle containers and of running activations |
 //! | `usage` | metering, counting calls, and usage reports |
@@ -76,8 +76,8 @@ pub mod sites;
 mod start;
 pub mod stream;
 pub mod tasks;
-pub mod telemetry;
 pub mod throttle;
+pub mod traces;
 pub mod usage;
 pub mod web;
 pub mod workers;

@@ -5,7 +5,8 @@ use whisp_admin_api::{Audience, LOG_DROPPED, Problem, Severity};
 use whisp_base::background;
 use whisp_cluster::peer_clocks::ClockVerdict;
 use whisp_containers::disk_space::DiskLevels;
-use whisp_invoke::{NodeDemand, telemetry::stderr};
+use whisp_invoke::NodeDemand;
+use whisp_logging::stderr;
 use whisp_transport::liveness::Conditions;
 
 use super::{

@@ -24,7 +24,7 @@ use whisp_entities::{
     EntityError,
     auth::{Access, Caller, Refusal},
 };
-use whisp_invoke::telemetry::current_trace;
+use whisp_logging::current_trace;
 
 use super::{body::BodyBudget, error::ApiError, respond::REQUEST_ID, traces::TRACEPARENT};
 use crate::api::{ApiState, transport::proxies::client_address};

@@ -3,7 +3,7 @@
 use actix_web::{HttpMessage, HttpRequest};
 use protocol::trace::TraceContext;
 use protocol::{FullyQualifiedName, TransactionId, call::TraceOrigin};
-use whisp_invoke::telemetry::tracer::{RequestSpan, Tracer};
+use whisp_invoke::traces::{RequestSpan, Tracer};
 
 pub(crate) const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";

@@ -35,8 +35,8 @@ use crate::{
     scheduler::Scheduled,
     shortage::no_container,
     start::{self, Facts, Verdict},
-    telemetry::in_transaction,
 };
+use whisp_logging::in_transaction;
 
 /// One activation on its way to its start.
 pub(super) struct Dispatcher {

@@ -18,8 +18,8 @@ use crate::{
     run::{self, Ending, Recipient, Used, error_secrets},
     start::{Rejection, Visibility},
     tasks,
-    telemetry::in_transaction,
 };
+use whisp_logging::in_transaction;
 
 /// Work that has its last decision, its grant and its container.
 pub(super) struct Started {

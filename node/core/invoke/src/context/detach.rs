@@ -8,7 +8,7 @@ use std::{
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-use crate::telemetry::in_this_transaction;
+use whisp_logging::in_this_transaction;
 
 /// Polls `F` inline, which saves a task wakeup. If dropped before completion, spawns it on `tasks`.
 pub(crate) struct DetachOnDrop<F: Future<Output: Send> + Send + 'static> {

@@ -6,7 +6,7 @@ use protocol::{
 };
 
 use super::Context;
-use crate::telemetry::{current_origin, current_trace};
+use whisp_logging::{current_origin, current_trace};
 
 impl Context {
     /// Gives the `lineage` of new work the trace of the current request, or else a new trace.

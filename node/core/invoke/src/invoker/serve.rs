@@ -26,9 +26,9 @@ use crate::{
     forwarding::web_call::WebCall,
     job::{Job, action_of, transaction},
     stream::Sink,
-    telemetry::in_transaction,
     web::{Rules, WebRequest},
 };
+use whisp_logging::in_transaction;
 
 /// How long the receiver waits to reach the sender's applied index.
 const CATCH_UP: Duration = Duration::from_millis(500);
@@ -146,7 +146,7 @@ impl Invoker {
             has_unenforced_limits: context.pools.unenforced_limits().is_some(),
             has_unplaceable_work: context.pools.stored_backlogs().iter().any(|backlog| backlog.obstacle.is_some()),
             has_loop_panicked: background::recent_panics().is_some(),
-            has_dropped_log: crate::telemetry::stderr::has_recent_drops(),
+            has_dropped_log: whisp_logging::stderr::has_recent_drops(),
             ..context.members.own_conditions()
         }
     }

@@ -5,10 +5,8 @@ use std::{fmt::Display, future::poll_fn, task::Poll};
 use actix_web::{HttpResponse, http::StatusCode, web::Bytes};
 use protocol::{ErrorCode, app::Form};
 use whisp_base::clock;
-use whisp_invoke::{
-    apps::{Failure, FailureKind, ForwardedHeaders, Reuse, Target, Upstream},
-    telemetry::current_trace,
-};
+use whisp_invoke::apps::{Failure, FailureKind, ForwardedHeaders, Reuse, Target, Upstream};
+use whisp_logging::current_trace;
 
 use super::{
     AppService, Incoming, download,

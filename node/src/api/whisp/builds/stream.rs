@@ -6,7 +6,7 @@ use actix_web::{HttpResponse, body::to_bytes, http::header::CACHE_CONTROL, web::
 use futures_util::stream;
 use tokio::{sync::mpsc, task::JoinHandle};
 use whisp_containers::backend::process::builds::BuildEvent;
-use whisp_invoke::telemetry::in_this_transaction;
+use whisp_logging::in_this_transaction;
 use whisp_public_api::bodies::builds::{BuildLine, StreamedResponse};
 
 /// Keeps proxies from closing a silent connection, and detects a client that is gone.

@@ -2,14 +2,9 @@
 //!
 //! Messages are constant text with fields. Parameters, results and keys are never logged. A node writes its lines
 //! through the queue in `stderr`, so that logging never blocks.
-//!
-//! Traces are separate from logs: `protocol::trace` carries a trace with its work, `tracer` builds spans, and `export`
-//! sends them.
 
-pub mod export;
 mod log_queue;
 pub mod stderr;
-pub mod tracer;
 
 use std::{
     fmt,
@@ -18,6 +13,7 @@ use std::{
 };
 
 use protocol::{TransactionId, call::TraceOrigin, trace::TraceContext};
+use serde::Deserialize;
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{
     Event, Level, Metadata, Subscriber,
@@ -35,8 +31,6 @@ use tracing_subscriber::{
     registry::LookupSpan,
     util::SubscriberInitExt,
 };
-
-use crate::config::LogFormat;
 
 /// Environment variable that chooses what is logged, such as `debug` or `info,node::containers=trace`.
 pub const FILTER_VARIABLE: &str = "WHISP_LOG";
@@ -56,6 +50,17 @@ static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 /// Leaves out, from now on, the errors with which libraries react to an orderly stop of the process.
 pub fn expect_stop() {
     IS_STOPPING.store(true, Ordering::Release);
+}
+
+/// Log output format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Human-readable text.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
 }
 
 /// [`FILTER_VARIABLE`] is not a valid filter.
@@ -147,7 +152,7 @@ pub fn current_trace() -> Option<TraceContext> {
 }
 
 /// The origin of the current transaction's trace.
-pub(crate) fn current_origin() -> Option<TraceOrigin> {
+pub fn current_origin() -> Option<TraceOrigin> {
     TRANSACTION.try_with(|this| Some(this.as_ref()?.origin.clone())).ok().flatten()
 }
 
@@ -391,7 +396,7 @@ mod tests {
             tracing::subscriber::with_default(subscriber, || {
                 tracing::trace!(target: "whisp_containers::pool", "pool");
                 tracing::trace!(target: "whisp_sandbox::cgroup", "cgroup");
-                tracing::info!(target: whisp_cluster::audit::TARGET, "audit");
+                tracing::info!(target: "node::audit", "audit");
                 tracing::debug!("own");
                 tracing::debug!(target: "openraft", "library");
             });

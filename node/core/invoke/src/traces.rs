@@ -2,6 +2,8 @@
 //!
 //! Spans never contain parameters, results, headers, or the path and query of a request, any of which may be secret.
 
+pub mod export;
+
 use std::{
     io,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -19,7 +21,7 @@ use protocol::{
 };
 use whisp_base::clock;
 
-use super::export::{Exporter, SpanCounts};
+use self::export::{Exporter, SpanCounts};
 use crate::config::Tracing;
 
 /// Clients choose transaction IDs, so spans hold only the beginning of a long one.
@@ -152,7 +154,7 @@ impl Drop for RequestSpan<'_> {
 }
 
 /// The span `context.span`, without attributes or duration. `parent` is 0 for a root.
-pub(super) fn span(context: TraceContext, parent: u64, kind: SpanKind, name: String, start: SystemTime) -> SpanData {
+fn span(context: TraceContext, parent: u64, kind: SpanKind, name: String, start: SystemTime) -> SpanData {
     let (trace, id) = (TraceId::from(context.trace), SpanId::from(context.span));
     SpanData {
         span_context: SpanContext::new(trace, id, TraceFlags::SAMPLED, false, TraceState::default()),

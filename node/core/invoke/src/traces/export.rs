@@ -199,7 +199,7 @@ mod tests {
     use protocol::trace::TraceContext;
 
     use super::*;
-    use crate::telemetry::tracer::span;
+    use crate::traces::span;
 
     #[test]
     fn the_queue_is_bounded_and_empties_in_batches_after_closing() {
