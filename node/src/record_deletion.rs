@@ -7,7 +7,7 @@ use whisp_admin_api::DeletedRecords;
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::raft::Groups;
 use whisp_entities::EntityError;
-use whisp_invoke::activations::deletion::delete_records;
+use whisp_records::activations::deletion::delete_records;
 
 /// A request ends with the first batch after this time, and the client continues with another. It is short, so that
 /// the deletion stops with its client.

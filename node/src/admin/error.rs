@@ -7,7 +7,7 @@ use whisp_entities::{
     auth::{AdminTokenError, UserError},
 };
 use whisp_gateway::GatewayError;
-use whisp_invoke::usage::UsageError;
+use whisp_records::usage::UsageError;
 use whisp_tls::TlsError;
 
 use super::{NodesError, Refusal};

@@ -78,7 +78,7 @@ use whisp_admin_api::{CreatedUser, FullStatus, Inheritance, RemovalAccepted, Rem
 use whisp_base::task;
 use whisp_cluster::raft::consistency::Compared;
 use whisp_entities::auth::{IdentityEntry, NamespaceCredentials, NewUser, Users};
-use whisp_invoke::usage::Reports;
+use whisp_records::usage::Reports;
 
 use self::error::AdminError;
 pub use self::{

@@ -4,7 +4,7 @@
 use actix_web::web::{Data, Json, Query, ServiceConfig, get, post};
 use protocol::{EntityName, peer::leader::Which};
 use whisp_admin_api::{DeleteRecords, DeletedRecords};
-use whisp_invoke::activations::query::Activations;
+use whisp_records::activations::query::Activations;
 
 use super::{AdminState, Answer, error::AdminError, purge::parse_namespace};
 use crate::record_deletion;

@@ -2,7 +2,7 @@
 
 use actix_web::web::{Data, Json, Query, ServiceConfig, get};
 use whisp_admin_api::UsageReport;
-use whisp_invoke::usage::Request;
+use whisp_records::usage::Request;
 
 use super::{AdminState, Answer};
 

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use prometheus_client::registry::Registry;
 use whisp_cluster::raft::Groups;
 use whisp_entities::{Entities, auth::Authenticator};
-use whisp_invoke::{Invoker, activations::query::Activations};
+use whisp_invoke::Invoker;
+use whisp_records::activations::query::Activations;
 
 use super::{HttpMetrics, Serving};
 
@@ -45,7 +46,7 @@ pub(crate) struct Services {
     pub prefetcher: Arc<whisp_invoke::Prefetcher>,
     pub signatures: crate::incidents::SignatureReports,
     pub sso: crate::sso::Sso,
-    pub usage: whisp_invoke::usage::Reports,
+    pub usage: whisp_records::usage::Reports,
     /// `metrics.on_api`.
     pub serves_metrics: bool,
     pub monitors: super::Monitors,

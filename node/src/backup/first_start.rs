@@ -17,7 +17,7 @@ use whisp_cluster::{
     roster::{KEY_SETTING, Roster, SettingValues},
 };
 use whisp_entities::EntityError;
-use whisp_invoke::activations::retention;
+use whisp_records::activations::retention;
 
 use crate::config::{NodeConfig, shared};
 

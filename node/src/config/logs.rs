@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::ByteSize;
 use serde::Deserialize;
-use whisp_invoke::logs::StoreLimits;
+use whisp_records::logs::StoreLimits;
 
 use super::{ConfigError, HumanSize};
 

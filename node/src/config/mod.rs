@@ -110,7 +110,7 @@ pub struct NodeConfig {
     pub activations: Activations,
     /// `activations.max_call_depth`.
     pub max_call_depth: u32,
-    pub logs: whisp_invoke::logs::StoreLimits,
+    pub logs: whisp_records::logs::StoreLimits,
     pub(crate) idempotency: idempotency::KeyLimits,
     pub parameter_storage: Keyring,
     pub auth: Auth,

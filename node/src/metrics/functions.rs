@@ -13,7 +13,7 @@ use whisp_base::{
     clock,
     metrics::list::{Metric, functions},
 };
-use whisp_invoke::usage::{FunctionSeries, NodeSeries};
+use whisp_records::usage::{FunctionSeries, NodeSeries};
 
 /// Indexed like [`CallCounts::outcomes`](protocol::call_stats::CallCounts::outcomes).
 const OUTCOMES: [&str; 4] = ["success", "application_error", "developer_error", "internal_error"];

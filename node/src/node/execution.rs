@@ -15,10 +15,9 @@ use whisp_entities::{
     auth::{self, Authenticator},
     collect::{self, ReferenceIndex},
 };
-use whisp_invoke::{
-    InvokeConfig, Invoker, ObsoleteContainers,
-    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, ordering_metrics::OrderingGauges, retention},
-    grants::Grants,
+use whisp_invoke::{InvokeConfig, Invoker, ObsoleteContainers, grants::Grants};
+use whisp_records::{
+    activations::{dead_letters::DeadLetters, ordering_metrics::OrderingGauges, retention},
     logs::AppLogs,
 };
 
@@ -197,7 +196,7 @@ async fn start_invoker(
     let Shared { config, work, .. } = *shared;
     let Joined { groups, members, draining, records, settings, .. } = shared.cluster;
     let app_logs = AppLogs::open(config.data_dir.join("logs"), settings.follow(|config| config.logs));
-    let invoker = Invoker::start(whisp_invoke::Setup {
+    let setup = whisp_invoke::Setup {
         groups: groups.clone(),
         entities: entities.clone(),
         keys: keys.clone(),
@@ -205,7 +204,6 @@ async fn start_invoker(
         members: members.clone(),
         draining: Arc::clone(draining),
         records: records.clone(),
-        metrics: ActivationMetrics::register(registry),
         background: work.clone(),
         config: settings.follow(|config| InvokeConfig::new(&config.activations)),
         dead_letters: DeadLetters::register(groups.clone(), settings.follow(|config| config.dead_letters), registry),
@@ -214,8 +212,8 @@ async fn start_invoker(
         tracer: telemetry::start_tracing(config, registry).await?,
         grants: Some(grants.clone()),
         new_responder: Some(crate::api::responder_for_peer),
-    });
-    Ok(invoker)
+    };
+    Ok(Invoker::start(setup, registry))
 }
 
 fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Backend>) {

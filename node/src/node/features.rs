@@ -9,7 +9,8 @@ use whisp_containers::disk_space::SpaceRequester;
 use whisp_entities::auth::Users;
 use whisp_feeds::Feeds;
 use whisp_gateway::Gateway;
-use whisp_invoke::{CallCountReader, DelayQuota, Prefetcher, UnansweredRequests, maps::Maps, usage::Reports};
+use whisp_invoke::{CallCountReader, DelayQuota, Prefetcher, UnansweredRequests, maps::Maps};
+use whisp_records::usage::Reports;
 use whisp_state::Kv;
 
 use super::{NodeError, Shared, apps, catalog, execution::Execution, feeds, gateway, guest, reclaim, tls::Tls};

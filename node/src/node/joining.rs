@@ -35,7 +35,7 @@ use whisp_entities::{
     Entities, EntityCaches,
     auth::{DataKey, Directory, Generations},
 };
-use whisp_invoke::activations::store::Records;
+use whisp_records::activations::store::Records;
 use whisp_transport::liveness::{Members, Myself};
 
 use super::{

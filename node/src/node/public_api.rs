@@ -9,7 +9,7 @@ use std::{
 
 use actix_web::dev::Server;
 use rustix::net;
-use whisp_invoke::activations::query::Activations;
+use whisp_records::activations::query::Activations;
 
 use super::{NodeError, Shared, dashboard, execution::Execution, features::Features, sockets, tls::Tls};
 use crate::{

@@ -66,9 +66,8 @@ use self::{
     shard_gate::ShardGate,
     start_cooldowns::StartCooldowns,
 };
-use crate::{
-    activations::dead_letters::DeadLetters, context::Context, launch::Launcher, scheduler::Scheduler, tasks::LocalTasks,
-};
+use crate::{context::Context, launch::Launcher, scheduler::Scheduler, tasks::LocalTasks};
+use whisp_records::activations::dead_letters::DeadLetters;
 
 /// The accepted work that this process owns or runs.
 pub(crate) struct Backlog {

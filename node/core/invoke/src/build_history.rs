@@ -8,10 +8,8 @@ use protocol::{ActivationId, ByteSize, EntityName};
 use serde::{Deserialize, Serialize};
 use whisp_containers::{backend::process::builds::Tail, logs::Stream};
 
-use crate::{
-    Invoker,
-    logs::{BUILD_LOG, Gathered, MAX_LINES, ProcessFilter, ProcessLabel},
-};
+use crate::Invoker;
+use whisp_records::logs::{BUILD_LOG, Gathered, MAX_LINES, ProcessFilter, ProcessLabel};
 
 /// For one namespace on one node. It is less than one scan reads.
 const MAX_SIZE: ByteSize = ByteSize::mib(8);

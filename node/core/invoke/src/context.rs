@@ -55,16 +55,19 @@ pub(crate) use self::{
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
-    activations::{metrics::ActivationMetrics, store::Records},
     config::{InvokeConfig, StoreLevel},
     grants::Grants,
     job::{entry_of, failure},
     large_payloads::is_large,
-    logs::AppLogs,
+    stream::StreamMetrics,
     traces::Tracer,
-    usage::{CalledAction, EndedCall, Meter},
 };
 use whisp_logging::in_this_transaction;
+use whisp_records::{
+    activations::{metrics::ActivationMetrics, store::Records},
+    logs::AppLogs,
+    usage::{CalledAction, EndedCall, Meter},
+};
 
 /// Memory budget for the arguments of waiting and running calls. Request bodies have a separate budget.
 pub(crate) const ARGUMENT_BYTES: usize = 128 << 20;
@@ -83,6 +86,7 @@ pub(crate) struct Context {
     pub pools: Pools,
     pub records: Records,
     pub metrics: ActivationMetrics,
+    pub stream_metrics: StreamMetrics,
     pub meter: Meter,
     pub tracer: Option<Tracer>,
     pub active: ActiveTable,

@@ -12,11 +12,10 @@ use protocol::{EntityName, FullyQualifiedName, call::ActionCall, kv::watch::MAX_
 use subtle::ConstantTimeEq;
 use whisp_containers::Lease;
 use whisp_entities::resolved::ResolvedAction;
+use whisp_records::logs::mask::{APPS_TOKEN, STATE_TOKEN};
 
 const URL: &str = "__OW_STATE_URL";
-pub(crate) const TOKEN: &str = "__OW_STATE_TOKEN";
 const APPS_URL: &str = "__OW_APPS_URL";
-pub(crate) const APPS_TOKEN: &str = "__OW_APPS_TOKEN";
 /// The path of `__OW_APPS_URL`.
 pub const APPS_PATH: &str = "/.whisp/apps";
 /// The base URL of `@adobe/aio-lib-state`.
@@ -74,8 +73,8 @@ impl Grants {
         let new_token = || format!("{id:016x}.{:032x}", rand::random::<u128>());
         let token = action.gets_state_of(&work.namespace).then(new_token);
         if let Some(token) = &token {
-            env.retain(|(name, _)| name != URL && name != TOKEN);
-            env.extend([(URL.to_owned(), format!("{base}/containers/_")), (TOKEN.to_owned(), token.clone())]);
+            env.retain(|(name, _)| name != URL && name != STATE_TOKEN);
+            env.extend([(URL.to_owned(), format!("{base}/containers/_")), (STATE_TOKEN.to_owned(), token.clone())]);
         }
         let apps = action.is_own_code_of(&work.namespace).then(|| (new_token(), Arc::new(action.action.fqn())));
         if let Some((token, _)) = &apps {

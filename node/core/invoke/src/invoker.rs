@@ -94,27 +94,29 @@ pub use self::{
     rules::{RuleOutcome, has_active_rule, parameters_json},
     unanswered_requests::UnansweredRequests,
 };
-use crate::activations::disk_shares;
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
-    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
     apps::{AppLimits, AppParts, Apps, WarmingCandidates},
     backlog::Backlog,
     context::{ARGUMENT_BYTES, ActiveTable, ContainerChains, Context, DetachOnDrop},
     grants::Grants,
     job::{Answered, Job},
     launch::Launcher,
-    logs::{AppLogs, RunningLogs},
     maps::{MapParts, MapSettings, Maps},
     open_streams::OpenStreams,
+    responder::{Extension, NewResponder, Responder},
     scheduler::Scheduler,
     shortage::Shortages,
-    stream::{self, First, Sink},
+    stream::{self, First, Sink, StreamMetrics},
     throttle::{Permit, Throttle},
     traces::Tracer,
-    usage::Meter,
-    web::{Extension, NewResponder, Responder},
     workers::Workers,
+};
+use whisp_records::activations::disk_shares;
+use whisp_records::{
+    activations::{dead_letters::DeadLetters, metrics::ActivationMetrics, store::Records},
+    logs::{AppLogs, RunningLogs},
+    usage::Meter,
 };
 
 /// How long interrupted activations may take to commit their records.
@@ -134,7 +136,6 @@ pub struct Setup {
     /// Set while this node is to take no new work.
     pub draining: Arc<AtomicBool>,
     pub records: Records,
-    pub metrics: ActivationMetrics,
     /// The runtime for tasks that are not tied to an HTTP worker.
     pub background: tokio::runtime::Handle,
     pub config: LiveSetting<InvokeConfig>,
@@ -177,7 +178,7 @@ struct Visitor {
 }
 
 impl Invoker {
-    pub fn start(setup: Setup) -> Self {
+    pub fn start(setup: Setup, registry: &mut Registry) -> Self {
         let Setup {
             groups,
             entities,
@@ -186,7 +187,6 @@ impl Invoker {
             members,
             draining,
             records,
-            metrics,
             background,
             config,
             dead_letters,
@@ -222,7 +222,8 @@ impl Invoker {
             keys,
             pools,
             records,
-            metrics,
+            metrics: ActivationMetrics::register(registry),
+            stream_metrics: StreamMetrics::register(registry),
             tracer,
             background,
             draining,

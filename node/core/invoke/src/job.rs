@@ -26,12 +26,15 @@ use whisp_entities::{Entities, EntityError, auth::Generations, incarnation::Inca
 
 use self::unmerged::Unmerged;
 use crate::{
-    activations::record::{self, Times},
     api_key,
+    responder::Responder,
     stream::{Opened, Sink},
-    web::{self, HttpOutcome, Responder},
 };
 use whisp_logging::Transaction;
+use whisp_records::{
+    activations::record::{self, Times},
+    web::{self, HttpOutcome},
+};
 
 /// A validated request to run an action.
 #[derive(Debug, Clone)]

@@ -12,14 +12,11 @@
 //! | `chunk` | reading from a connection without keeping a buffer |
 //! | `media_type` | the media types of bodies |
 //! | `large_payloads` | the budgets for large payloads |
-//! | `web` | the rules for the results of web actions |
+//! | [`responder`] | what the visitor of a web action gets |
 //! | [`traces`] | the spans of requests and activations, and their export |
 //! | `grants` | the tokens with which containers reach their state |
-//! | `logs` | the output of apps, of idle containers and of running activations |
-//! | `usage` | metering, counting calls, and usage reports |
 //! | `throttle` | the limits on a namespace's invocations |
 //! | `stream` | streamed bodies of actions |
-//! | [`activations`] | records, their metrics, and dead letters |
 //! | `built` | what a built version offers to its containers |
 //! | `api_key` | an app's API key, which selects its pool |
 //! | `job` | one activation as the layers pass it on |
@@ -45,7 +42,6 @@
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 
-pub mod activations;
 mod api_key;
 pub mod apps;
 mod backlog;
@@ -64,10 +60,10 @@ pub mod large_payloads;
 mod launch;
 #[cfg(test)]
 mod layering;
-pub mod logs;
 pub mod maps;
 pub mod media_type;
 mod open_streams;
+pub mod responder;
 mod run;
 pub mod schedule_runs;
 mod scheduler;
@@ -78,8 +74,6 @@ pub mod stream;
 pub mod tasks;
 pub mod throttle;
 pub mod traces;
-pub mod usage;
-pub mod web;
 pub mod workers;
 
 use std::time::Duration;

@@ -48,17 +48,19 @@ pub(crate) use self::{
     init::{InitFailure, load, warm_up},
 };
 use crate::{
-    activations::{
-        large_result,
-        record::{self, Times},
-    },
     api_key,
     context::{ActiveGuard, Context},
     grants::Running,
     job::{Job, failure},
-    logs::mask::mask_call_keys,
     shortage::{Shortages, no_container},
     stream::{Relay, Summary},
+};
+use whisp_records::{
+    activations::{
+        large_result,
+        record::{self, Times},
+    },
+    logs::mask::mask_call_keys,
     web,
 };
 
@@ -418,7 +420,7 @@ async fn attempt(
             sink: job.stream.as_ref(),
             timeout,
             result_limit: sizes.payload,
-            metrics: &context.metrics.streams,
+            metrics: &context.stream_metrics,
         };
         called = Box::pin(relay.run(lease, called, findings.stream.insert(Summary::default()))).await;
     }

@@ -19,8 +19,9 @@ use whisp_public_api::bodies::schedules::{RunState, ScheduleKind, ScheduleRun, S
 use crate::tasks::summary::state_of;
 use crate::{
     Invoker,
-    tasks::{TaskState, TaskSummary, annotated},
+    tasks::{TaskState, TaskSummary},
 };
+use whisp_records::activations::record::annotated;
 
 /// How many of a schedule's newest tasks are searched for its last run.
 const RECENT_TASKS: usize = 50;

@@ -24,12 +24,12 @@ use whisp_entities::{
 };
 
 use crate::{
-    activations::record,
     context::Context,
     flow,
     job::{Job, failure, with_current_cap},
     tasks,
 };
+use whisp_records::activations::record;
 
 /// The error for an invocation of an app.
 pub const NOT_INVOCABLE: &str = "This action is an app, which takes HTTP requests at its URL instead of invocations.";

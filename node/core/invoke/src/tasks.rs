@@ -20,7 +20,7 @@ use protocol::{
     retry::RetryPolicy,
 };
 
-pub(crate) use self::{local::LocalTasks, run::run, summary::annotated};
+pub(crate) use self::{local::LocalTasks, run::run};
 pub use self::{
     output::{OutputChunk, OutputPage, OutputRead, OutputStream, Progress},
     summary::{TaskState, TaskSummary},

@@ -1,7 +1,7 @@
 //! The namespaces whose records exceed their share of a low disk.
 
 use whisp_admin_api::{Problem, Severity};
-use whisp_invoke::activations::disk_shares::{DiskShares, Excess};
+use whisp_records::activations::disk_shares::{DiskShares, Excess};
 
 use super::{Diagnosis, NodesError, RECORDS_OVER_SHARE};
 

@@ -22,7 +22,8 @@ use protocol::{
 use raft_store::MetaReader;
 use whisp_entities::EntityError;
 use whisp_gateway::hosts::{self, HostError};
-use whisp_invoke::{DelayedCalls, activations::deletion::delete_records};
+use whisp_invoke::DelayedCalls;
+use whisp_records::activations::deletion::delete_records;
 
 use super::{
     containers, markers,

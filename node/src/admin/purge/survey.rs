@@ -18,7 +18,8 @@ use whisp_base::task;
 use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, quotas::WorkerQuota};
 use whisp_gateway::{domains, hosts};
-use whisp_invoke::{DelayedCalls, MemberAnswer, activations::query::Activations};
+use whisp_invoke::{DelayedCalls, MemberAnswer};
+use whisp_records::activations::query::Activations;
 
 use super::{
     containers, markers,

@@ -12,8 +12,8 @@ use protocol::{
     rule_log,
 };
 use whisp_base::clock::MAX_OFFSET_MS;
-use whisp_invoke::activations::scan::{Cursor, PAGE_RECORDS, Scan};
 use whisp_public_api::bodies::activations::ActivationPage;
+use whisp_records::activations::scan::{Cursor, PAGE_RECORDS, Scan};
 
 use crate::api::{
     openwhisk::activations::activation_query,

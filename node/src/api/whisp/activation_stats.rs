@@ -14,15 +14,13 @@ use tokio::time::timeout;
 use whisp_admin_api::Prices;
 use whisp_base::fair_permits::{FairPermit, FairPermits};
 use whisp_base::live::LiveSetting;
-use whisp_invoke::{
-    CallCountReader,
-    activations::{
-        scan::{PAGE_RECORDS, Scan},
-        stats::{Aggregator, Range},
-    },
-};
+use whisp_invoke::CallCountReader;
 use whisp_public_api::bodies::stats::CallStats;
 use whisp_public_api::bodies::stats::RefusedRequests;
+use whisp_records::activations::{
+    scan::{PAGE_RECORDS, Scan},
+    stats::{Aggregator, Range},
+};
 
 use super::exposition;
 use crate::{

@@ -8,11 +8,9 @@ use protocol::{
     ActivationId, EntityName, ErrorCode, messages,
     retry::{DeadLetterQuery, PageStart},
 };
-use whisp_invoke::{
-    RedriveError,
-    activations::dead_letters::{DeadLetters, PAGE, document},
-};
+use whisp_invoke::RedriveError;
 use whisp_public_api::bodies::dead_letters::{DeadLetterCount, PurgedDeadLetters};
+use whisp_records::activations::dead_letters::{DeadLetters, PAGE, document};
 
 use crate::api::{
     openwhisk::invoke,

@@ -144,7 +144,7 @@ mod tests {
     fn the_parts_of_a_scrape_have_each_family_once_and_every_function() {
         let series = |number| {
             let callee = Callee { name: format!("f{number}").into(), call_type: CallType::Function };
-            whisp_invoke::usage::FunctionSeries::new(
+            whisp_records::usage::FunctionSeries::new(
                 (None, callee),
                 CallCounts { errors: number, ..CallCounts::default() },
             )

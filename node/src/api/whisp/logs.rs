@@ -6,8 +6,8 @@ use actix_web::HttpResponse;
 use protocol::EntityName;
 use serde::Serialize;
 use whisp_base::clock;
-use whisp_invoke::logs::{Gathered, Line, LiveCursor, MAX_LINES, Origin, ProcessFilter, ProcessLabel, Selection};
 use whisp_public_api::bodies::logs::{LiveLogPage, LogLine};
+use whisp_records::logs::{Gathered, Line, LiveCursor, MAX_LINES, Origin, ProcessFilter, ProcessLabel, Selection};
 
 use crate::api::{
     openwhisk::activations::activation_query,

@@ -2,7 +2,7 @@
 
 use actix_web::HttpResponse;
 use protocol::{EntityName, ErrorCode};
-use whisp_invoke::usage::{Request, UsageError};
+use whisp_records::usage::{Request, UsageError};
 
 use crate::api::request::{error::ApiError, extract::Call, respond};
 

@@ -27,7 +27,7 @@ use super::{
     Apps, Failure, FailureKind, Location, Target,
     stats::{CLASSES, Sample, class},
 };
-use crate::{
+use whisp_records::{
     activations::record::{Times, record},
     usage::{CalledAction, FailedCall},
 };

@@ -144,7 +144,7 @@ impl Backlog {
         let terms = if is_streaming { None } else { self.terms_of(job, Some(action)).await };
         let mut if_lost = record_if_lost(&job.work, Some(action), start_ms);
         if job.responder.is_some() {
-            crate::web::note_request(&mut if_lost, &job.work);
+            whisp_records::web::note_request(&mut if_lost, &job.work);
         }
         let work = NewWork { if_lost, ..self.new_work(job, Some(action), terms, true) };
         let accepted = async {

@@ -25,7 +25,6 @@ use super::{
 };
 use crate::{
     FULL_PAUSE,
-    activations::record,
     error::recursion_failure,
     forwarding::{
         OwnedWork,
@@ -37,6 +36,7 @@ use crate::{
     start::{self, Facts, Verdict},
 };
 use whisp_logging::in_transaction;
+use whisp_records::activations::record;
 
 /// One activation on its way to its start.
 pub(super) struct Dispatcher {

@@ -21,11 +21,11 @@ use whisp_entities::{check_action_limits, resolved::ResolvedAction};
 
 use super::{Backlog, Session, in_flight::ClaimGuard};
 use crate::{
-    activations::record,
     context::Context,
     job::{Job, failure},
     start::{Rejection, Visibility},
 };
+use whisp_records::activations::record;
 
 /// The error of a map whose version no longer resolves.
 pub(crate) const ACTION_GONE: &str = "The action was deleted, or the version that the map ran is no longer available.";

@@ -13,7 +13,8 @@ use whisp_cluster::sessions::{lifecycle::Waiting, recovery::Inbox};
 use whisp_containers::queue::Lane;
 
 use super::{Backlog, OwnedActivation, Session};
-use crate::{FULL_PAUSE, activations::store::LAST_PATIENCE, job::Job};
+use crate::{FULL_PAUSE, job::Job};
+use whisp_records::activations::store::LAST_PATIENCE;
 
 impl Backlog {
     /// Schedules work from `inbox`: what ended sessions left behind, retries that are due, unblocked ordered work and

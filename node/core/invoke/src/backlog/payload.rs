@@ -30,15 +30,14 @@ use whisp_entities::{
 
 use super::{Backlog, legacy_fires};
 use crate::{
-    FULL_PAUSE,
-    activations::record::{self, Times},
-    flow,
+    FULL_PAUSE, flow,
     job::{
         Job, failure, members_with_headers,
         unmerged::{Origin, Unmerged},
     },
     start::Rejection,
 };
+use whisp_records::activations::record::{self, Times};
 
 /// Work as it was read back from its shard.
 pub(super) struct Loaded {

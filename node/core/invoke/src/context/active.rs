@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use whisp_containers::logs::{LiveLog, LogWatcher};
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::logs::{RunningLog, Selection};
+use whisp_records::logs::{RunningLog, Selection};
 
 const STRIPES: usize = 64;
 /// How long a cancelled id is remembered, for work that is between two steps or two nodes when it is cancelled. It

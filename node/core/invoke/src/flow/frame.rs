@@ -19,7 +19,8 @@ use whisp_entities::{
 };
 
 use super::{outside, passed_error};
-use crate::{activations::record::caused_by, job::failure, web};
+use crate::job::failure;
+use whisp_records::{activations::record::caused_by, web};
 
 /// Holds the revision of a frame's action while it runs, if that can name another namespace.
 const WRITTEN_AT: &str = "writtenAt";

@@ -24,7 +24,7 @@ use whisp_entities::resolved::{ActionType, ResolvedAction};
 use whisp_public_api::settings::conductor::ConductorInputs;
 
 use super::KnownStep;
-use crate::web::CONTEXT_ARGUMENTS;
+use whisp_records::web::CONTEXT_ARGUMENTS;
 
 /// Holds the number of a step and its names in the innermost frame while that step is current. The number is needed
 /// because a node of release 0.4.0 passes the annotation on to later steps.

@@ -18,7 +18,7 @@ use whisp_entities::{
     retry_policy,
 };
 
-use crate::web::HttpOutcome;
+use whisp_records::web::HttpOutcome;
 
 /// The search for a retryable component gives up after this many actions, and assumes that there is one.
 const MAX_SEARCHED: usize = 1000;

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use whisp_transport::peers::{PeerError, Peers};
 
 use crate::{
+    responder::WebRequest,
     stream::{
         Sink,
         calls::{Began, RunStreaming},
     },
-    web::WebRequest,
 };
 
 /// The call `C` for the visitor of a web action. Release 0.5.0 does not serve it.
@@ -65,7 +65,7 @@ mod tests {
     use protocol::codec;
 
     use super::*;
-    use crate::web::Extension::{Html, Http, Json, Svg, Text};
+    use crate::responder::Extension::{Html, Http, Json, Svg, Text};
 
     #[test]
     fn web_calls_are_frozen() {

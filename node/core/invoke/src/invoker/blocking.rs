@@ -33,10 +33,12 @@ use crate::{
     scheduler::Scheduled,
     shortage::no_container,
     start::{self, Facts, Verdict, Visibility},
+};
+use whisp_logging::in_this_transaction;
+use whisp_records::{
     usage::EndedCall,
     web::{HttpOutcome, Rules},
 };
-use whisp_logging::in_this_transaction;
 
 /// A call that has queued for this long is decided again. A container's own start does not count, or an action that is
 /// updated faster than it starts would answer no call.

@@ -20,9 +20,9 @@ use whisp_cluster::raft::ProposeError;
 use whisp_entities::{EntityError, resolved::ResolvedAction};
 
 use super::Invoker;
-use crate::{
+use crate::context::Context;
+use whisp_records::{
     activations::stats::CountCoverage,
-    context::Context,
     usage::{FunctionSeries, NodeSeries, deleted_callees::is_deleted, uncalled},
 };
 

@@ -20,7 +20,8 @@ use serde::{Deserialize, Serialize};
 use whisp_cluster::raft::ProposeError;
 
 use super::Invoker;
-use crate::{context::ListActive, tasks::annotated};
+use crate::context::ListActive;
+use whisp_records::activations::record::annotated;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to record accepted work that it has stopped, before the shard records it without logs.

@@ -17,8 +17,11 @@ use crate::{
         retries::{Unconfirmed, mark_unconfirmed, outermost_mut},
     },
     job::{Job, by_same_caller},
+    responder::Responder,
+};
+use whisp_records::{
     usage::{EndedCall, FlowHistory},
-    web::{self, HttpOutcome, Responder, Rules, StepExceptions},
+    web::{self, HttpOutcome, Rules, StepExceptions},
 };
 
 impl Invoker {

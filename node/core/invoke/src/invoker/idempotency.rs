@@ -10,9 +10,8 @@ use protocol::{
 use whisp_entities::{auth::AdmittedInput, resolved::ActionType};
 
 use super::Invoker;
-use crate::{
-    FULL_PAUSE, Invocation, InvocationError, Invoked, activations::query::Activations, context::DetachOnDrop, job::Job,
-};
+use crate::{FULL_PAUSE, Invocation, InvocationError, Invoked, context::DetachOnDrop, job::Job};
+use whisp_records::activations::query::Activations;
 
 impl Invoker {
     /// Accepts `invocation` and binds `key` to it. The work continues if this future is dropped.

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use whisp_base::{clock, task};
 
 use super::Invoker;
-use crate::{
-    MemberAnswer,
-    logs::{AppLogs, Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection, log_key},
+use crate::MemberAnswer;
+use whisp_records::logs::{
+    AppLogs, Gathered, Line, LiveCursor, Position, ProcessFilter, Scan, Scanned, Selection, log_key,
 };
 
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);

@@ -25,10 +25,11 @@ use crate::{
     InvocationError, Invoked,
     forwarding::web_call::WebCall,
     job::{Job, action_of, transaction},
+    responder::WebRequest,
     stream::Sink,
-    web::{Rules, WebRequest},
 };
 use whisp_logging::in_transaction;
+use whisp_records::web::Rules;
 
 /// How long the receiver waits to reach the sender's applied index.
 const CATCH_UP: Duration = Duration::from_millis(500);

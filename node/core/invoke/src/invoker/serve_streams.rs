@@ -14,11 +14,11 @@ use tokio::{
 use super::{Invoker, serve::JobParts};
 use crate::{
     forwarding::web_call::WebCall,
+    responder::WebRequest,
     stream::{
         self, First, Opened, Opening, Reader,
         calls::{Began, PULL_INTERVAL, Pull, Pulled, RunStreaming, Want},
     },
-    web::WebRequest,
 };
 
 /// A stream that is not pulled for this long is cancelled, because the node with its client has failed.

@@ -51,11 +51,11 @@ use whisp_transport::liveness::Members;
 
 use super::*;
 use crate::{
-    activations::query::Activations,
     backlog::record_if_lost,
     config::{DEFAULT_DEAD_LETTERS, DEFAULT_MAX_CALL_DEPTH, StoreLevel},
     context::UNCOUNTED,
 };
+use whisp_records::activations::query::Activations;
 
 /// Patience with what has to happen.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -232,7 +232,7 @@ async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, conta
         store_accepted: StoreLevel::StoreAlways,
         log_unstored: false,
     };
-    Invoker::start(Setup {
+    let setup = Setup {
         config: config.into(),
         dead_letters: DeadLetters::register(groups.clone(), DEFAULT_DEAD_LETTERS.into(), &mut registry),
         max_call_depth: DEFAULT_MAX_CALL_DEPTH.into(),
@@ -246,10 +246,10 @@ async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, conta
         members: Members::alone(),
         draining: Arc::default(),
         records: Records::new(groups.clone()),
-        metrics: ActivationMetrics::register(&mut registry),
         groups,
         background: Handle::current(),
-    })
+    };
+    Invoker::start(setup, &mut registry)
 }
 
 fn guest() -> EntityName {

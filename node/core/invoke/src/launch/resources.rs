@@ -7,7 +7,7 @@ use whisp_base::clock;
 use whisp_containers::app::AppServer;
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::usage::CallMeter;
+use whisp_records::usage::CallMeter;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 

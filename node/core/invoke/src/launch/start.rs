@@ -27,8 +27,8 @@ use super::{
 use crate::{
     built,
     context::{Context, managed_kind},
-    logs::log_key,
 };
+use whisp_records::logs::log_key;
 
 const NOT_AN_APP: &str = "This node's backend cannot run apps.";
 
@@ -140,7 +140,7 @@ impl Launcher {
         if let Some(grants) = &context.grants {
             grants.issue(lease, work, action, &mut env);
         }
-        crate::logs::mask::mask_output(lease, action, &env).await;
+        whisp_records::logs::mask::mask_output(lease, action, &env).await;
         let launch =
             Launch { app, name: action.action.name.to_string(), concurrency: action.action.limits.concurrency, env };
         let output: OutputSink = match &context.logs {

@@ -6,10 +6,8 @@ use protocol::{Activation, ActivationStatus, ByteSize, call::ActionCall};
 use whisp_containers::{Lease, app::OutputSink};
 use whisp_entities::resolved::ResolvedAction;
 
-use crate::{
-    context::{AffectedPools, Context},
-    logs::{ProcessLabel, log_key},
-};
+use crate::context::{AffectedPools, Context};
+use whisp_records::logs::{ProcessLabel, log_key};
 
 /// What logs name as the process of the output between calls.
 const IDLE_PROCESS: &str = "idle";

@@ -10,7 +10,8 @@ use whisp_containers::{
 };
 
 use super::{Used, care, forks, isolation};
-use crate::{context::Context, logs::mask::check_key_limit};
+use crate::context::Context;
+use whisp_records::logs::mask::check_key_limit;
 
 /// What is left to do with the record.
 #[derive(Debug, Clone, Copy)]

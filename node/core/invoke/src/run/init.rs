@@ -25,12 +25,9 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, Findings, call::call, care, forks, loss, not_started, out_of_memory, refused, unreadable};
-use crate::{
+use crate::{api_key, built, context::Context, job::failure, launch::Launcher};
+use whisp_records::{
     activations::record::Times,
-    api_key, built,
-    context::Context,
-    job::failure,
-    launch::Launcher,
     logs::mask::{mask_call_keys, mask_function_output},
     web,
 };

@@ -20,7 +20,7 @@ use whisp_containers::{
     logs::{Stream, rfc3339_nanos},
 };
 
-use crate::logs::{Line, PAGE_BYTES};
+use whisp_records::logs::{Line, PAGE_BYTES};
 
 /// The memory for the newest output in one view of a task.
 const CAPACITY: usize = 8 << 20;

@@ -27,12 +27,12 @@ use whisp_entities::{auth::Standing, incarnation::Incarnation, resolved::Resolve
 
 use super::{LocalTasks, output::TaskOutput, summary::MASKED};
 use crate::{
-    activations::record::{self, Times},
     api_key,
     context::{ActiveGuard, Context},
     job::Job,
     launch::{AppCommand, Failure, FailureKind, Launcher},
 };
+use whisp_records::activations::record::{self, Times};
 
 /// How often a running task checks that its app and its user still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -6,8 +6,9 @@ use protocol::{
     retry::annotation::{ATTEMPT, NEXT_ATTEMPT},
     task::{Task, annotation},
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 pub use whisp_public_api::bodies::tasks::{TaskState, TaskSummary};
+use whisp_records::activations::record::annotated;
 
 /// The annotation that says whether a secret was replaced in a task's stdout.
 pub(super) const MASKED: &str = "stdoutMasked";
@@ -64,8 +65,4 @@ pub(crate) fn unfinished(record: &Activation, state: ActiveState) -> Option<Task
         ActiveState::Queued | ActiveState::Backoff { .. } => (TaskState::Queued, None),
     };
     Some(TaskSummary { state, node, end: None, ..ended(record)? })
-}
-
-pub(crate) fn annotated<T: DeserializeOwned>(record: &Activation, key: &str) -> Option<T> {
-    record.annotations.get(key)?.read().ok()
 }

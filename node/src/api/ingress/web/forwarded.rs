@@ -2,7 +2,7 @@
 
 use protocol::EntityName;
 use whisp_gateway::{Backend, ResponseType};
-use whisp_invoke::web::Extension;
+use whisp_invoke::responder::Extension;
 
 use super::{target::SECRET_HEADER, url::WebUrl};
 use crate::api::transport::headers::has_name;

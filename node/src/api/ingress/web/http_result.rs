@@ -17,7 +17,8 @@ use base64::{
 use protocol::json::Members;
 use serde::Deserialize;
 use serde_json::Value;
-use whisp_invoke::{media_type::MediaType, web::Rules};
+use whisp_invoke::media_type::MediaType;
+use whisp_records::web::Rules;
 use whisp_site_rules::is_reserved_cookie;
 
 use super::{

@@ -19,10 +19,8 @@ use whisp_entities::{
     arguments::{Arguments, ArgumentsError},
     auth::{AdmittedInput, Authenticator},
 };
-use whisp_invoke::{
-    media_type::MediaType,
-    web::{CONTEXT_ARGUMENTS, Rules},
-};
+use whisp_invoke::media_type::MediaType;
+use whisp_records::web::{CONTEXT_ARGUMENTS, Rules};
 
 use super::{
     Forwarded,

@@ -48,12 +48,10 @@ use whisp_entities::{
     auth::{AdmittedInput, Caller, Role},
 };
 use whisp_invoke::{
-    Answered, Invocation, InvocationError, Invoked,
-    large_payloads::MAX_ARGUMENTS,
-    stream::Opened,
-    throttle::Permit,
-    web::{Rules, WebRequest},
+    Answered, Invocation, InvocationError, Invoked, large_payloads::MAX_ARGUMENTS, responder::WebRequest,
+    stream::Opened, throttle::Permit,
 };
+use whisp_records::web::Rules;
 
 pub(crate) use self::forwarded::Forwarded;
 pub(crate) use self::responder::responder_for_peer;

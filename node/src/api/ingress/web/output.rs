@@ -11,7 +11,8 @@ use actix_web::{
     web::Bytes,
 };
 use protocol::{Activation, ActivationStatus, ErrorCode, activation::Response, json::Members};
-use whisp_invoke::web::{Extension, Rules, is_uncaught};
+use whisp_invoke::responder::Extension;
+use whisp_records::web::{Rules, is_uncaught};
 
 use super::{flaw::Flaw, http_result, media, stream::StreamedBody};
 use crate::api::request::error::ApiError;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::{Activation, ActivationStatus};
-use whisp_invoke::web::{Extension, HttpOutcome, Responder, Rules, WebRequest};
+use whisp_invoke::responder::{Extension, Responder, WebRequest};
+use whisp_records::web::{HttpOutcome, Rules};
 
 use super::{
     flaw::Flaw,

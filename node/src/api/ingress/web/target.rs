@@ -14,8 +14,8 @@ use whisp_entities::{
     EntityError,
     resolved::{ActionType, ResolvedAction},
 };
-use whisp_invoke::web::Rules;
 use whisp_public_api::settings::PROTECT_PARAMETERS;
+use whisp_records::web::Rules;
 
 use crate::api::{
     ApiState,

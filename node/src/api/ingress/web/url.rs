@@ -1,7 +1,7 @@
 //! The parts of a web action's URL.
 
 use protocol::{EntityName, EntityPath, FullyQualifiedName};
-use whisp_invoke::web::Extension;
+use whisp_invoke::responder::Extension;
 
 use crate::api::request::extract::percent_decoded;
 

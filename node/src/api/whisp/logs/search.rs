@@ -14,11 +14,11 @@ use std::{
 use actix_web::HttpResponse;
 use jiff::Timestamp;
 use protocol::{Activation, EntityName, rule_log, task::Task};
-use whisp_invoke::{
+use whisp_public_api::bodies::logs::LogSearchPage;
+use whisp_records::{
     activations::scan::{Cursor, Scan},
     logs::{Gathered, Line, NANOS_PER_MS, PAGE_BYTES, contains},
 };
-use whisp_public_api::bodies::logs::LogSearchPage;
 
 use super::{DEFAULT_LINES, answer, line_count, process_filter, shown_line, sources};
 use crate::api::{

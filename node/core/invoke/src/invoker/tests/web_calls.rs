@@ -7,7 +7,8 @@ use protocol::{
 };
 
 use super::*;
-use crate::web::{HttpOutcome, WebRequest};
+use crate::responder::WebRequest;
+use whisp_records::web::HttpOutcome;
 
 /// Answers 418 whatever happens.
 #[derive(Debug, Default)]
@@ -72,7 +73,7 @@ async fn a_strict_call_that_outlasts_the_wait_has_504_and_keeps_its_result() {
     let rig = Rig::start(1).await;
     let name = rig.gated_action().await.action.fqn();
     let content = ActionContent {
-        annotations: Some(Parameters(vec![Parameter::new(crate::web::STRICT, true)])),
+        annotations: Some(Parameters(vec![Parameter::new(whisp_records::web::STRICT, true)])),
         ..ActionContent::default()
     };
     let put = PutAction { overwrite: true, content, settings: Default::default() };
