@@ -4,6 +4,7 @@
 use protocol::{FullyQualifiedName, command::MetaKey, document::Table};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use whisp_apps::schedule_runs::ScheduleRuns;
 use whisp_base::background::{Controller, PassError, WorkQueue, loops::APP_SCHEDULES};
 use whisp_cluster::raft::{Groups, leadership::on_meta_leader};
 use whisp_entities::EntityError;
@@ -11,7 +12,7 @@ use whisp_feeds::{
     Feeds,
     app_schedules::{VersionedSchedules, app_of},
 };
-use whisp_invoke::{Invoker, schedule_runs::ScheduleRuns};
+use whisp_invoke::Invoker;
 
 /// How many apps are read and written at once.
 const CONCURRENCY: usize = 16;

@@ -7,8 +7,8 @@ use std::{
 
 use raft_store::Store;
 use whisp_admin_api::DiskUsage;
+use whisp_apps::sites::Sites;
 use whisp_containers::backend::process::disk_stores::{CacheKind, DiskStores};
-use whisp_invoke::sites::Sites;
 
 #[derive(Clone)]
 pub(crate) struct DiskMeter {

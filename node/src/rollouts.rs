@@ -11,6 +11,11 @@ use protocol::{
 use raft_store::mistakes::{self, Mistake};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use whisp_apps::{
+    serving::{Apps, Failure, FailureKind},
+    sites::Sites,
+    tasks::{TaskState, TaskSummary},
+};
 use whisp_base::{
     background::{Controller, PassError, WorkQueue, loops::ROLLOUTS},
     clock,
@@ -24,12 +29,7 @@ use whisp_entities::{
     },
     versions::Selector,
 };
-use whisp_invoke::{
-    InvocationError, Invoker,
-    apps::{Apps, Failure, FailureKind},
-    sites::Sites,
-    tasks::{TaskState, TaskSummary},
-};
+use whisp_invoke::{InvocationError, Invoker};
 
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// A driver that takes over after a deadline gets this long to read the outcome.

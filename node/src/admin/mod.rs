@@ -107,7 +107,7 @@ pub(crate) struct AdminState {
     pub dashboard_url: Option<String>,
     /// Says that the data directory has a copy from before a migration.
     pub migration_warning: Arc<dyn Fn() -> Option<String> + Send + Sync>,
-    pub apps: whisp_invoke::apps::Apps,
+    pub apps: whisp_apps::serving::Apps,
     pub notifier: crate::notifications::Notifier,
     pub gateway: whisp_gateway::Gateway,
     pub feeds: whisp_feeds::Feeds,

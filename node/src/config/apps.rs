@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::ByteSize;
 use serde::Deserialize;
-use whisp_invoke::apps::AppLimits;
+use whisp_apps::serving::AppLimits;
 
 use super::{ConfigError, HumanDuration, HumanSize, machine::Machine};
 

@@ -6,6 +6,7 @@ use protocol::{
     incident::{Finding, IncidentKey, IncidentKind, OVERFLOW, RETENTION_MS, threshold::FailureThreshold},
 };
 use whisp_admin_api::Problem;
+use whisp_apps::serving::Apps;
 use whisp_base::{background, clock};
 use whisp_cluster::raft::Groups;
 use whisp_entities::{
@@ -13,7 +14,7 @@ use whisp_entities::{
     rollouts::{is_aborted, machine::RolloutState},
 };
 use whisp_feeds::Feeds;
-use whisp_invoke::{MinWarmHealth, apps::Apps};
+use whisp_invoke::MinWarmHealth;
 
 use super::{problems, rules};
 use crate::{admin::problems::Diagnosis, notifications::Notifier};

@@ -2,12 +2,10 @@
 
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
+use whisp_apps::sites::{Sites, Storage};
 use whisp_base::task;
 use whisp_gateway::Gateway;
-use whisp_invoke::{
-    Invoker,
-    sites::{Sites, Storage},
-};
+use whisp_invoke::Invoker;
 
 use super::{Shared, execution::Execution};
 use crate::{

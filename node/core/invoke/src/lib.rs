@@ -9,7 +9,6 @@
 //! | --- | --- |
 //! | [`config`] | the settings that this crate reads |
 //! | `error` | why an invocation is refused |
-//! | `chunk` | reading from a connection without keeping a buffer |
 //! | `media_type` | the media types of bodies |
 //! | `large_payloads` | the budgets for large payloads |
 //! | [`responder`] | what the visitor of a web action gets |
@@ -26,28 +25,20 @@
 //! | `shortage` | why work gets no container |
 //! | `forwarding` | choosing a peer, and forwarding work to it |
 //! | `scheduler` | the wait in an action's queue |
-//! | `launch` | starting the server, a task or a worker in an app's container |
 //! | `run` | running an activation on a container |
-//! | `tasks` | commands that run in a version of an app |
-//! | `workers` | the long-running processes of apps |
 //! | `start` | whether work still runs, and as what |
 //! | `backlog` | accepted work: the session, claims, dispatch and commits in doubt |
 //! | `maps` | running an action for each of many items |
-//! | `sites` | the static files of apps |
-//! | `apps` | connecting HTTP requests to the servers of apps |
 //! | `invoker` | the entry points: calls, flows, fires, feeds, redrives, cancellation and calls from peers |
 //! | `build_history` | the outcomes and output of recent builds |
-//! | `schedule_runs` | the runs of schedules |
 
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 
 mod api_key;
-pub mod apps;
 mod backlog;
 pub mod build_history;
 mod built;
-mod chunk;
 pub mod config;
 mod context;
 mod error;
@@ -57,7 +48,6 @@ pub mod grants;
 mod invoker;
 mod job;
 pub mod large_payloads;
-mod launch;
 #[cfg(test)]
 mod layering;
 pub mod maps;
@@ -65,16 +55,12 @@ pub mod media_type;
 mod open_streams;
 pub mod responder;
 mod run;
-pub mod schedule_runs;
 mod scheduler;
 pub mod shortage;
-pub mod sites;
 mod start;
 pub mod stream;
-pub mod tasks;
 pub mod throttle;
 pub mod traces;
-pub mod workers;
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! The commands of releases and schedules belong to the app, like its code.
 
 use protocol::{Activation, app::processes::RUN, task::Task};
+use whisp_apps::tasks::TaskSummary;
 use whisp_entities::auth::Role;
-use whisp_invoke::tasks::TaskSummary;
 
 const HIDDEN: &str = "(hidden)";
 

@@ -12,6 +12,7 @@ use protocol::{
     ByteSize, EntityName, FullyQualifiedName, TransactionId, app::server_files::is_server_file, level::FeatureLevel,
 };
 use tokio::sync::mpsc;
+use whisp_apps::sites::read_rules;
 use whisp_base::fair_permits::{FairPermit, FairPermits};
 use whisp_cluster::{audit::acting, data_key::DataKey};
 use whisp_containers::{
@@ -27,7 +28,6 @@ use whisp_entities::{
     precondition::IfMatch,
     rollouts::Delivery,
 };
-use whisp_invoke::sites::read_rules;
 use whisp_public_api::bodies::builds::{BuildSupport, FailureWithOutput};
 
 use self::checked::CheckedBuilds;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use actix_web::{HttpResponse, http::StatusCode};
 use protocol::{ByteSize, ErrorCode, FullyQualifiedName, app::ingress::AppAccess, entity::SemVer};
+use whisp_apps::serving::{Failure, FailureKind};
 use whisp_entities::{
     rollouts::{AppChange, Rollout, RolloutRequest, in_progress, machine::RolloutState},
     versions::{Selector, Verdict, Weight},
 };
-use whisp_invoke::apps::{Failure, FailureKind};
 use whisp_public_api::bodies::{
     builds::FailureWithOutput,
     rollouts::{ProbedVersion, RolloutChange},

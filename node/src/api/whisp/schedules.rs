@@ -5,9 +5,9 @@ pub mod namespace;
 use actix_web::HttpResponse;
 use futures_util::future::try_join_all;
 use protocol::{ByteSize, FullyQualifiedName};
+use whisp_apps::schedule_runs::ScheduleRuns;
 use whisp_cluster::audit::{Actor, acting};
 use whisp_feeds::app_schedules::AppSchedule;
-use whisp_invoke::schedule_runs::ScheduleRuns;
 use whisp_public_api::bodies::schedules::{AppScheduleStatus, ListedAppSchedule};
 
 use super::{audit, hosts::short_name};

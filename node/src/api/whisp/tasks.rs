@@ -12,9 +12,9 @@ use protocol::{
     app::processes::{RUN, check_command, check_task_timeout},
     messages,
 };
+use whisp_apps::tasks::{self, OutputChunk, OutputRead, OutputStream, Progress, TaskSpec};
 use whisp_base::clock;
 use whisp_entities::auth::Role;
-use whisp_invoke::tasks::{self, OutputChunk, OutputRead, OutputStream, Progress, TaskSpec};
 use whisp_public_api::bodies::tasks::{AcceptedRun, TaskOutput, TaskOutputChunk, TaskRequest};
 
 use crate::api::request::{

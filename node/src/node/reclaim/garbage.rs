@@ -6,13 +6,13 @@ use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout},
 };
+use whisp_apps::sites::Sites;
 use whisp_base::{background::loops, task};
 use whisp_containers::backend::process::disk_stores::DiskStores;
 use whisp_entities::{
     Entities, EntityError,
     collect::{BlobCollector, CodeReferences, LOW_DISK_RESCAN, ReferenceIndex},
 };
-use whisp_invoke::sites::Sites;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);

@@ -12,8 +12,8 @@ use actix_web::{
         header::{HeaderMap, HeaderValue, SET_COOKIE, USER_AGENT},
     },
 };
+use whisp_apps::sites::AssetPath;
 use whisp_base::stable_hash::StableHasher;
-use whisp_invoke::sites::AssetPath;
 
 use super::{caching::make_private, cookies, files::other_versions};
 use crate::api::transport::{headers::accepts_html, proxies, tls};

@@ -15,7 +15,7 @@ use actix_web::{
 };
 use futures_util::{FutureExt, future::LocalBoxFuture};
 use protocol::app::Form;
-use whisp_invoke::apps::{Activity, Failure, FailureKind, StreamPermit};
+use whisp_apps::serving::{Activity, Failure, FailureKind, StreamPermit};
 
 use super::{
     AppService,

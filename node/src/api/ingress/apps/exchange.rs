@@ -21,7 +21,7 @@ use tokio::{
     io::AsyncWrite,
     time::{Instant, sleep},
 };
-use whisp_invoke::apps::{Upstream, poll_chunk, wait_until_request};
+use whisp_apps::serving::{Upstream, poll_chunk, wait_until_request};
 
 use super::response::{Head, Invalid};
 use crate::api::{request::body::BodyStream, transport::client::ClientConnection};

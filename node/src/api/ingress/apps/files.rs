@@ -7,7 +7,7 @@
 //! | `files/respond.rs` | content codings, preconditions and ranges |
 //! | `files/other_versions.rs` | serves the hashed assets of replaced versions |
 //!
-//! [`whisp_invoke::sites`] unpacks and caches the files.
+//! [`whisp_apps::sites`] unpacks and caches the files.
 
 mod custom_headers;
 pub(super) mod other_versions;
@@ -26,7 +26,7 @@ use actix_web::{
     },
 };
 use protocol::app::{Form, StaticFiles};
-use whisp_invoke::{apps::Target, sites::AssetPath};
+use whisp_apps::{serving::Target, sites::AssetPath};
 
 use self::routing::{answer_after_server, answer_alone, answer_before_server};
 use super::{

@@ -13,9 +13,9 @@ use protocol::{
     ErrorCode, TransactionId,
     app::ingress::{AppAccess, Ingress},
 };
+use whisp_apps::serving::AppCaller;
 use whisp_base::clock;
 use whisp_entities::auth::{Authenticator, KeyHolder};
-use whisp_invoke::apps::AppCaller;
 
 use super::{Incoming, cookies, redirect, sign_in};
 use crate::api::{

@@ -1,8 +1,8 @@
 //! The headers that tell an app who calls it. Clients cannot set any header that begins with `x-whisp-`.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use whisp_apps::serving::AppCaller;
 use whisp_entities::auth::Role;
-use whisp_invoke::apps::AppCaller;
 
 use crate::api::ingress::identity::APP_HEADERS;
 

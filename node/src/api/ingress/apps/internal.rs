@@ -8,11 +8,9 @@ use actix_web::{
 };
 use protocol::{EntityName, EntityPath, ErrorCode, FullyQualifiedName, TransactionId};
 use url::Url;
+use whisp_apps::serving::{AppCaller, ForwardedHeaders};
 use whisp_entities::Entities;
-use whisp_invoke::{
-    apps::{AppCaller, ForwardedHeaders},
-    grants::{APPS_PATH, Grants},
-};
+use whisp_invoke::grants::{APPS_PATH, Grants};
 
 use super::{
     Entrance, Incoming,

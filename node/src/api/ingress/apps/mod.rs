@@ -35,12 +35,12 @@ mod websocket;
 
 use actix_web::{HttpRequest, HttpResponse};
 use protocol::{ByteSize, FullyQualifiedName, TransactionId, app::ingress::AppAccess, messages};
-use whisp_base::live::LiveSetting;
-use whisp_gateway::AppHost;
-use whisp_invoke::{
-    apps::{AppCaller, Apps},
+use whisp_apps::{
+    serving::{AppCaller, Apps},
     sites::Sites,
 };
+use whisp_base::live::LiveSetting;
+use whisp_gateway::AppHost;
 
 use self::gate::Decision;
 pub(super) use self::gate::{Entrance, has_credential};

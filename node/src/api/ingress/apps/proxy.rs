@@ -4,8 +4,8 @@ use std::{fmt::Display, future::poll_fn, task::Poll};
 
 use actix_web::{HttpResponse, http::StatusCode, web::Bytes};
 use protocol::{ErrorCode, app::Form};
+use whisp_apps::serving::{Failure, FailureKind, ForwardedHeaders, Reuse, Target, Upstream};
 use whisp_base::clock;
-use whisp_invoke::apps::{Failure, FailureKind, ForwardedHeaders, Reuse, Target, Upstream};
 use whisp_logging::current_trace;
 
 use super::{

@@ -10,7 +10,7 @@ use actix_web::{
     },
 };
 use protocol::TransactionId;
-use whisp_invoke::apps::{Admission, Apps, Failure, FailureKind, Location, Served, Target, Upstream};
+use whisp_apps::serving::{Admission, Apps, Failure, FailureKind, Location, Served, Target, Upstream};
 
 use super::Incoming;
 use crate::api::request::respond;

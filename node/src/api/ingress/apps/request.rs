@@ -12,9 +12,9 @@ use actix_web::{
     },
     web::Bytes,
 };
+use whisp_apps::serving::ForwardedHeaders;
 use whisp_base::http1;
 use whisp_gateway::policy::is_identity_header;
-use whisp_invoke::apps::ForwardedHeaders;
 
 use crate::api::{
     ingress::cookies,
@@ -217,7 +217,7 @@ mod tests {
             ("x-forwarded-prefix", "//elsewhere"),
             ("forwarded", "for=10.0.0.1"),
             ("x-oidc-sub", "admin"),
-            (whisp_invoke::apps::WAIT_UNTIL, "1"),
+            (whisp_apps::serving::WAIT_UNTIL, "1"),
             ("upgrade", "h2c"),
             ("expect", "100-continue"),
             ("cookie", "a=1"),

@@ -10,8 +10,8 @@ use actix_web::{
     },
     web::{Buf, Bytes},
 };
+use whisp_apps::serving::WAIT_UNTIL;
 use whisp_base::http1::{ChunkedDecoder, Framing, has_token, parse_head_with};
-use whisp_invoke::apps::WAIT_UNTIL;
 
 use super::request::is_hop_by_hop;
 

@@ -9,7 +9,7 @@ use futures_util::{
     future::{Either, select},
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use whisp_invoke::apps::{Activity, StreamPermit, Upstream, poll_chunk};
+use whisp_apps::serving::{Activity, StreamPermit, Upstream, poll_chunk};
 
 use super::{exchange::Exchange, report::Report, response::Head};
 use crate::api::transport::connection::{Requests, Upgraded};

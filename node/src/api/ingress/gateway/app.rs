@@ -2,11 +2,11 @@
 
 use actix_web::HttpResponse;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use whisp_apps::serving::AppCaller;
 use whisp_gateway::{
     Api, Backend, Operation,
     policy::{Admitted, Rejection},
 };
-use whisp_invoke::apps::AppCaller;
 
 use super::{
     call::{GatewayCall, rejection},

@@ -3,10 +3,10 @@
 use actix_web::{HttpResponse, http::StatusCode};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::{ActivationId, EntityName};
+use whisp_apps::schedule_runs::ScheduleRuns;
 use whisp_cluster::audit::acting;
 use whisp_entities::auth::Role;
 use whisp_feeds::schedule_control::Schedules;
-use whisp_invoke::schedule_runs::ScheduleRuns;
 use whisp_public_api::bodies::{
     schedules::{ListedSchedule, ScheduleRun, ScheduleSummary},
     tasks::AcceptedRun,

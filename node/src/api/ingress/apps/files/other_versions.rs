@@ -15,13 +15,13 @@ use actix_web::{
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use protocol::app::Form;
+use whisp_apps::{
+    serving::Target,
+    sites::{AssetIndex, AssetPath, Site, metadata::media_type},
+};
 use whisp_base::clock;
 use whisp_containers::runtime::archive::listing::normalize;
 use whisp_entities::versions::AssetSource;
-use whisp_invoke::{
-    apps::Target,
-    sites::{AssetIndex, AssetPath, Site, metadata::media_type},
-};
 
 use super::{
     Request, origin, respond,

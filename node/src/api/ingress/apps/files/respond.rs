@@ -23,7 +23,7 @@ use actix_web::{
     },
 };
 use bytes::Bytes;
-use whisp_invoke::sites::{ContentReader, File, Representation, metadata};
+use whisp_apps::sites::{ContentReader, File, Representation, metadata};
 
 use super::Request;
 use crate::api::transport::headers::{items, weighted};

@@ -8,7 +8,7 @@ use actix_web::{
     },
 };
 use protocol::app::StaticFiles;
-use whisp_invoke::sites::{File, Route, Site, metadata};
+use whisp_apps::sites::{File, Route, Site, metadata};
 use whisp_site_rules::{RequestUrl, RuleAction, Shadowing};
 
 use super::{

@@ -6,7 +6,7 @@ use actix_web::body::{BodySize, MessageBody, to_bytes};
 use bytes::Bytes;
 use flate2::bufread::GzDecoder;
 use protocol::ByteSize;
-use whisp_invoke::sites::{SMALL, Site, Storage, unpack};
+use whisp_apps::sites::{SMALL, Site, Storage, unpack};
 use zip::{CompressionMethod, ZipWriter, write::SimpleFileOptions};
 
 use super::*;
