@@ -4,7 +4,7 @@
 use protocol::{FullyQualifiedName, command::MetaKey, document::Table};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use whisp_apps::schedule_runs::ScheduleRuns;
+use whisp_apps::{schedule_runs::ScheduleRuns, task_list::TaskList};
 use whisp_base::background::{Controller, PassError, WorkQueue, loops::APP_SCHEDULES};
 use whisp_cluster::raft::{Groups, leadership::on_meta_leader};
 use whisp_entities::EntityError;
@@ -20,11 +20,12 @@ const CONCURRENCY: usize = 16;
 struct ScheduleController {
     schedules: VersionedSchedules,
     invoker: Invoker,
+    tasks: TaskList,
     changed: WorkQueue<FullyQualifiedName>,
     permits: Semaphore,
 }
 
-pub(crate) async fn run(groups: Groups, feeds: Feeds, invoker: Invoker, stopped: CancellationToken) {
+pub(crate) async fn run(groups: Groups, feeds: Feeds, invoker: Invoker, tasks: TaskList, stopped: CancellationToken) {
     let changed = groups.changed_keys(|key| match key {
         // An app's rollouts are written with every change of its history, and a function has none.
         MetaKey::Document(Table::APP_ROLLOUTS, app) => FullyQualifiedName::parse(app).ok(),
@@ -32,7 +33,7 @@ pub(crate) async fn run(groups: Groups, feeds: Feeds, invoker: Invoker, stopped:
         _ => None,
     });
     let schedules = VersionedSchedules::new(&feeds);
-    let controller = ScheduleController { schedules, invoker, changed, permits: Semaphore::new(CONCURRENCY) };
+    let controller = ScheduleController { schedules, invoker, tasks, changed, permits: Semaphore::new(CONCURRENCY) };
     let control = || APP_SCHEDULES.control(&controller, &controller.changed);
     stopped.run_until_cancelled(on_meta_leader(&groups, &APP_SCHEDULES, control)).await;
 }
@@ -58,7 +59,11 @@ impl Controller for ScheduleController {
 
 impl ScheduleController {
     async fn reconcile_app(&self, app: &FullyQualifiedName) -> Result<(), EntityError> {
-        let runs = ScheduleRuns { invoker: self.invoker.clone(), namespace: app.path.namespace.clone() };
+        let runs = ScheduleRuns {
+            invoker: self.invoker.clone(),
+            tasks: self.tasks.clone(),
+            namespace: app.path.namespace.clone(),
+        };
         let permit = self.permits.acquire().await;
         let schedules = self.schedules.reconcile(app).await?;
         let outdated = runs.outdated(app, &schedules).await?;

@@ -42,6 +42,7 @@ use std::{
 use actix_web::dev::ServerHandle;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
+use whisp_apps::runner::AppRunner;
 use whisp_base::background::loops;
 use whisp_cluster::{
     health::DiskState,
@@ -104,6 +105,7 @@ pub struct Node {
     serving: Serving,
     listeners: Listeners,
     invoker: Invoker,
+    app_runner: Arc<AppRunner>,
     pools: Pools,
     backend: Arc<dyn Backend>,
     egress: Egress,
@@ -280,7 +282,7 @@ impl Node {
         // The next leader repeats a probe, so the shutdown need not wait for one.
         self.rollout_driver.cancel();
         self.invoker.stop_placing();
-        self.invoker.stop_tasks_within(self.config.drain_timeout);
+        self.app_runner.stop_tasks_within(self.config.drain_timeout);
         let ended = async {
             if has_peers {
                 // Actions call the API of the node that runs them.
@@ -289,7 +291,7 @@ impl Node {
                 self.listeners.close().await;
             } else {
                 // A release can take minutes, and no other node could answer meanwhile.
-                self.invoker.commands_ended().await;
+                self.app_runner.commands_ended().await;
             }
             self.serving.drain();
             self.invoker.drained().await;
@@ -343,7 +345,7 @@ impl Node {
         self.feeds.stop().await;
         self.gateway.stop(drained).await;
         telemetry::stop_tracing(&self.invoker).await;
-        let Self { invoker, pools, egress, groups, members, raft, work, .. } = self;
+        let Self { invoker, app_runner, pools, egress, groups, members, raft, work, .. } = self;
         // The workers' cgroups were claimed after the backend's and may lie inside them.
         egress.shutdown().await;
         let left = pools.shutdown(if drained { LEASE_GRACE } else { Duration::ZERO }).await;
@@ -351,7 +353,7 @@ impl Node {
             tracing::warn!(bytes = left, "containers were still in use and were killed");
         }
         invoker.flush_logs().await;
-        drop(invoker);
+        drop((invoker, app_runner));
         members.stop().await;
         on(&raft, async move { groups.shutdown().await }).await;
         drop(work);

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use whisp_apps::{
     serving::{Apps, Failure, FailureKind},
     sites::Sites,
+    task_list::TaskList,
     tasks::{TaskState, TaskSummary},
 };
 use whisp_base::{
@@ -42,6 +43,7 @@ pub(crate) struct RolloutDriver {
     pub groups: Groups,
     pub entities: Entities,
     pub invoker: Invoker,
+    pub tasks: TaskList,
     pub apps: Apps,
     pub sites: Sites,
 }
@@ -118,7 +120,7 @@ impl RolloutDriver {
         task: ActivationId,
     ) -> Result<Event, EntityError> {
         let namespace = &app.path.namespace;
-        if let Some(ended) = self.invoker.await_task(namespace, task).await? {
+        if let Some(ended) = self.tasks.await_task(namespace, task).await? {
             return Ok(release_outcome(ended));
         }
         let target = match self.apps.target(app, Some(Selector::Revision(revision))).await {
@@ -135,9 +137,9 @@ impl RolloutDriver {
         let command = command.ok_or_else(|| EntityError::Corrupted(format!("{app} has no release command")))?;
         // That of a deleted app with the same name may still be in its grace period.
         let releases =
-            self.invoker.tasks(namespace, Some(&*target.action.recorded.filter_name), Some(RELEASE), 1).await?;
+            self.tasks.tasks(namespace, Some(&*target.action.recorded.filter_name), Some(RELEASE), 1).await?;
         if let Some(earlier) = releases.first().filter(|release| !release.state.has_ended()) {
-            self.invoker.await_task(namespace, earlier.id).await?;
+            self.tasks.await_task(namespace, earlier.id).await?;
         }
         let may_retry = Duration::from_millis(clock::unix_ms().saturating_sub(task.unix_ms())) < RELEASE_QUEUE_TIMEOUT;
         let caller = self.invoker.namespace_caller(&target.owner);
@@ -150,7 +152,7 @@ impl RolloutDriver {
             }
             Err(error) => return Ok(Event::Cancelled(format!("The release command was refused. {error}"))),
         }
-        let ended = self.invoker.await_task(namespace, task).await?;
+        let ended = self.tasks.await_task(namespace, task).await?;
         ended
             .map(release_outcome)
             .ok_or_else(|| EntityError::Unavailable("the release task was not accepted".to_owned()))
@@ -158,7 +160,7 @@ impl RolloutDriver {
 
     /// Gives the reason if the release command still waits for memory.
     async fn overdue_release(&self, app: &FullyQualifiedName, task: ActivationId) -> Event {
-        match self.invoker.task(&app.path.namespace, task).await {
+        match self.tasks.task(&app.path.namespace, task).await {
             Ok(Some(TaskSummary { wait_reason: Some(reason), .. })) => {
                 Event::Cancelled(format!("The release command did not start in time. {reason}"))
             }
@@ -168,7 +170,7 @@ impl RolloutDriver {
 
     async fn stop_release(&self, app: &FullyQualifiedName, task: ActivationId) -> Result<Event, EntityError> {
         self.invoker.cancel(&app.path.namespace, task).await?;
-        let ended = self.invoker.await_task(&app.path.namespace, task).await?;
+        let ended = self.tasks.await_task(&app.path.namespace, task).await?;
         // A task that is accepted only now does not start, because its rollout no longer awaits it.
         Ok(ended.map_or_else(|| Event::ReleaseFailed("The release command did not run.".to_owned()), release_outcome))
     }

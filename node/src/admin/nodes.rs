@@ -14,6 +14,7 @@ use whisp_admin_api::{
     CompareReplicas, DrainNode, ListedNode, NodeInfo, NodeState, RemovalAccepted, RemoveNode, RunningTask, WhichNode,
     enumerate,
 };
+use whisp_apps::task_list::TaskList;
 use whisp_cluster::{
     health::DiskState,
     membership::{TableError, reconciler, removal::Removal},
@@ -83,6 +84,7 @@ pub struct Nodes {
     pub groups: Groups,
     pub members: Members,
     pub invoker: Invoker,
+    pub task_list: TaskList,
     pub api_addr: String,
     /// This node takes no new work.
     pub draining: Arc<AtomicBool>,
@@ -164,7 +166,7 @@ impl Nodes {
     /// The tasks that run on a node.
     pub(super) async fn tasks(&self, which: &WhichNode) -> Result<Vec<RunningTask>, NodesError> {
         let node = self.find(&which.node)?;
-        self.invoker.tasks_on(node).await.map_err(|error| NodesError::Unreachable(node, error.to_string()))
+        self.task_list.tasks_on(node).await.map_err(|error| NodesError::Unreachable(node, error.to_string()))
     }
 
     pub(super) async fn request_removal(&self, which: &RemoveNode) -> Result<RemovalAccepted, RemovalError> {

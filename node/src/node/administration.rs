@@ -34,6 +34,7 @@ pub(super) fn start(
         groups: groups.clone(),
         members: members.clone(),
         invoker: invoker.clone(),
+        task_list: execution.tasks.clone(),
         api_addr: api_addr.to_string(),
         draining: Arc::clone(draining),
         token: token.clone(),

@@ -2,10 +2,12 @@
 
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
-use whisp_apps::sites::{Sites, Storage};
+use whisp_apps::{
+    serving::Apps,
+    sites::{Sites, Storage},
+};
 use whisp_base::task;
 use whisp_gateway::Gateway;
-use whisp_invoke::Invoker;
 
 use super::{Shared, execution::Execution};
 use crate::{
@@ -13,11 +15,16 @@ use crate::{
     rollouts::RolloutDriver,
 };
 
-pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker, gateway: &Gateway, registry: &mut Registry) -> AppService {
+pub(super) fn start(
+    shared: &Shared<'_>,
+    execution: &Execution,
+    gateway: &Gateway,
+    registry: &mut Registry,
+) -> AppService {
     let config = shared.config;
     // Clients' connections may take half of the file descriptors, and the store needs some too.
     let app_connections = usize::try_from(api::descriptors() / 8 * 3).unwrap_or(usize::MAX);
-    let apps = invoker.start_apps(config.apps.limits, app_connections, registry);
+    let apps = Apps::start(&execution.app_runner, config.apps.limits, app_connections, registry);
     let hosts = gateway.clone();
     apps.set_origins(Box::new(move |app| api::probe_origins(&hosts, app)));
     let store = shared.cluster.store.clone();
@@ -29,7 +36,7 @@ pub(super) fn start(shared: &Shared<'_>, invoker: &Invoker, gateway: &Gateway, r
         is_disk_short: Box::new(move || store.space().is_short()),
     });
     let max_body = shared.cluster.settings.follow(|config| config.apps.max_body);
-    AppService { apps, sites, max_body, compresses: config.apps.compress }
+    AppService { apps, tasks: execution.tasks.clone(), sites, max_body, compresses: config.apps.compress }
 }
 
 /// The returned token stops the driver.
@@ -38,6 +45,7 @@ pub(super) fn start_rollouts(shared: &Shared<'_>, execution: &Execution, service
         groups: shared.cluster.groups.clone(),
         entities: execution.entities.clone(),
         invoker: execution.invoker.clone(),
+        tasks: execution.tasks.clone(),
         apps: service.apps.clone(),
         sites: service.sites.clone(),
     };
@@ -56,6 +64,12 @@ pub(super) fn start_schedules(
     let groups = shared.cluster.groups.clone();
     task::spawn_on(
         shared.work,
-        crate::app_schedules::run(groups, feeds.clone(), execution.invoker.clone(), stop.clone()),
+        crate::app_schedules::run(
+            groups,
+            feeds.clone(),
+            execution.invoker.clone(),
+            execution.tasks.clone(),
+            stop.clone(),
+        ),
     );
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
+use whisp_apps::{runner::AppRunner, task_list::TaskList};
 use whisp_base::{background::loops, task};
 use whisp_catalog::Catalog;
 use whisp_cluster::blobs::SharedBlobs;
@@ -40,6 +41,8 @@ pub(super) struct Execution {
     pub keys: Arc<Authenticator>,
     pub grants: Grants,
     pub invoker: Invoker,
+    pub app_runner: Arc<AppRunner>,
+    pub tasks: TaskList,
     pub session_renewal: CancellationToken,
 }
 
@@ -76,7 +79,8 @@ pub(super) async fn start(
     start_records(shared, registry);
     let keys = start_authenticator(shared);
     let grants = Grants::new(shared.api_host);
-    let invoker = start_invoker(shared, &entities, &pools, &keys, &grants, registry).await?;
+    let (invoker, app_runner) = start_invoker(shared, &entities, &pools, &keys, &grants, registry).await?;
+    let tasks = TaskList::start(&app_runner);
     start_scheduling(shared, &invoker, &backend);
     let session_renewal = session::start(shared, &invoker);
     start_maintenance(shared, &entities, registry);
@@ -92,6 +96,8 @@ pub(super) async fn start(
         keys,
         grants,
         invoker,
+        app_runner,
+        tasks,
         session_renewal,
     })
 }
@@ -192,7 +198,7 @@ async fn start_invoker(
     keys: &Arc<Authenticator>,
     grants: &Grants,
     registry: &mut Registry,
-) -> Result<Invoker, NodeError> {
+) -> Result<(Invoker, Arc<AppRunner>), NodeError> {
     let Shared { config, work, .. } = *shared;
     let Joined { groups, members, draining, records, settings, .. } = shared.cluster;
     let app_logs = AppLogs::open(config.data_dir.join("logs"), settings.follow(|config| config.logs));
@@ -213,7 +219,7 @@ async fn start_invoker(
         grants: Some(grants.clone()),
         new_responder: Some(crate::api::responder_for_peer),
     };
-    Ok(Invoker::start(setup, registry))
+    Ok(Invoker::start(setup, registry, AppRunner::new))
 }
 
 fn start_scheduling(shared: &Shared<'_>, invoker: &Invoker, backend: &Arc<dyn Backend>) {

@@ -60,11 +60,11 @@ pub(super) async fn start(
     catalog::start(shared, &execution.catalog, &feeds, &execution.keys).await;
     let sso = Sso::new(&config.sso, work).map_err(NodeError::io("cannot set up sso.providers"))?;
     let gateway = gateway::start(shared, tls, registry);
-    let apps = apps::start(shared, invoker, &gateway, registry);
+    let apps = apps::start(shared, execution, &gateway, registry);
     // The probes of warm containers need the apps' host names.
     task::spawn_on(work, invoker.keep_warm(registry));
     let prefetcher = Prefetcher::start(invoker, Arc::clone(&execution.backend), registry);
-    let keep_workers = invoker.keep_workers(config.cluster.isolated_serving, registry).boxed();
+    let keep_workers = execution.app_runner.keep_workers(config.cluster.isolated_serving, registry).boxed();
     let disk_meter = disk_meter(shared, execution, &apps);
     let disk = reclaim::start(&disk_meter, execution, work);
     let usage = Reports::new(cluster.groups.clone(), cluster.settings.follow(|config| config.prices.clone()));

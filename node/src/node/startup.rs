@@ -93,7 +93,7 @@ impl Node {
         cluster.become_ready(&config, &serving, work.handle());
 
         let Joined { groups, members, draining, identity_check, rejoining, .. } = cluster;
-        let execution::Execution { invoker, pools, backend, session_renewal, .. } = execution;
+        let execution::Execution { invoker, app_runner, pools, backend, session_renewal, .. } = execution;
         Ok(Self {
             config,
             api_addr,
@@ -101,6 +101,7 @@ impl Node {
             serving,
             listeners,
             invoker,
+            app_runner,
             pools,
             backend,
             egress,

@@ -18,6 +18,7 @@ mod resources;
 mod start;
 
 use std::{
+    collections::HashSet,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -30,6 +31,8 @@ pub use self::{
     failure::{Failure, FailureKind},
     forwarded::ForwardedHeaders,
 };
+use parking_lot::Mutex;
+use whisp_containers::PoolId;
 use whisp_invoke::context::Context;
 
 /// The least time that a server gets to start, however short its action's timeout is.
@@ -41,6 +44,16 @@ pub(crate) struct Launcher {
     pub events: AppEvents,
     /// Set once the gateway has started.
     pub origins: OnceLock<AppOrigins>,
+}
+
+/// The pools of versions that get their `min-warm` containers ahead of their promotion.
+#[derive(Default)]
+pub(crate) struct WarmingCandidates(pub Mutex<HashSet<PoolId>>);
+
+impl WarmingCandidates {
+    pub fn contains(&self, pool: &PoolId) -> bool {
+        self.0.lock().contains(pool)
+    }
 }
 
 impl Launcher {

@@ -16,14 +16,16 @@ use raft_store::mistakes::{self, Mistake};
 use whisp_base::{background::loops::WORKER_CLAIMS, metrics::list};
 use whisp_entities::{EntityError, scales::Scale};
 
-use crate::workers::{
-    Worker, WorkerSpec, WorkerState,
-    budget::WorkerBudget,
-    claims::is_vacant,
-    index::ScaleIndex,
-    round::{Round, ScaledApp},
+use crate::{
+    runner::AppRunner,
+    workers::{
+        Worker, WorkerSpec, WorkerState,
+        budget::WorkerBudget,
+        claims::is_vacant,
+        index::ScaleIndex,
+        round::{Round, ScaledApp},
+    },
 };
-use whisp_invoke::Invoker;
 use whisp_invoke::context::Context;
 
 /// Interval between rounds while any app has workers. A changed count, claim or session begins a round at once.
@@ -32,7 +34,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const MIN_ISOLATION: Duration = Duration::from_secs(3);
 
 struct Reconciler {
-    invoker: Invoker,
+    runner: Arc<AppRunner>,
     index: ScaleIndex,
     max_isolation: Duration,
     /// The memory that workers share with requests.
@@ -43,14 +45,18 @@ struct Reconciler {
     missing: Gauge,
 }
 
-impl Invoker {
+impl AppRunner {
     /// Returns the endless task that runs this node's workers. They stop once the node has been cut off for `isolated`.
-    pub fn keep_workers(&self, isolated: Duration, registry: &mut Registry) -> impl Future<Output = ()> + use<> {
+    pub fn keep_workers(
+        self: &Arc<Self>,
+        isolated: Duration,
+        registry: &mut Registry,
+    ) -> impl Future<Output = ()> + use<> {
         let reconciler = Reconciler {
-            invoker: self.clone(),
-            index: ScaleIndex::observe(&self.0.context.groups),
+            runner: Arc::clone(self),
+            index: ScaleIndex::observe(&self.launcher.context.groups),
             max_isolation: isolated.max(MIN_ISOLATION),
-            memory: self.0.context.pools.memory_limit(),
+            memory: self.launcher.context.pools.memory_limit(),
             apps: HashMap::new(),
             running: Gauge::default(),
             missing: Gauge::default(),
@@ -64,7 +70,7 @@ impl Invoker {
 
 impl Reconciler {
     async fn run(&mut self) {
-        let context = Arc::clone(&self.invoker.0.context);
+        let context = Arc::clone(&self.runner.launcher.context);
         loop {
             // Read first, so that a node whose isolation has just ended also sees what has moved meanwhile.
             let isolation = context.groups.isolated_for();
@@ -108,7 +114,7 @@ impl Reconciler {
     async fn spec_of(&self, context: &Context, name: &FullyQualifiedName) -> Result<Option<WorkerSpec>, EntityError> {
         let Some(action) = context.entities.serving_app(name).await? else { return Ok(None) };
         let action = Arc::new(action.for_worker());
-        let Some(work) = self.invoker.warm_up_work(&action) else { return Ok(None) };
+        let Some(work) = context.warm_up_work(&action) else { return Ok(None) };
         let pool = context.pool_spec(&work, &action);
         Ok(Some(WorkerSpec { action, work, pool }))
     }
@@ -124,7 +130,7 @@ impl Reconciler {
             app.workers.extract_if(|id, _| !is_wanted(id)).for_each(|(_, worker)| worker.stop());
         }
         // A blocked or deleted user does not get to choose the grace period.
-        for worker in self.invoker.0.workers.all() {
+        for worker in self.runner.workers.all() {
             if worker.state() == WorkerState::Stopping && matches!(context.keys.owner(worker.namespace()), Ok(None)) {
                 worker.shorten_grace();
             }
@@ -140,13 +146,13 @@ impl Reconciler {
             return scales;
         };
         let mut round = Round {
-            scheduler: &self.invoker.0.scheduler,
+            scheduler: &self.runner.scheduler,
             context,
-            workers: &self.invoker.0.workers,
+            workers: &self.runner.workers,
             open: &self.index.open,
             session,
             claimed: budget(self.memory, self.apps.values().flat_map(|app| app.workers.values())),
-            occupied: budget(self.memory, self.invoker.0.workers.all().iter()),
+            occupied: budget(self.memory, self.runner.workers.all().iter()),
         };
         // Existing claims get their memory before any new one.
         for ((name, _), scale) in self.index.scales.iter().zip(&mut scales) {
@@ -185,7 +191,7 @@ impl Reconciler {
 
     /// Returns whether this node has any workers.
     fn update_gauges(&self, context: &Context) -> bool {
-        let states: Vec<WorkerState> = self.invoker.0.workers.all().iter().map(|worker| worker.state()).collect();
+        let states: Vec<WorkerState> = self.runner.workers.all().iter().map(|worker| worker.state()).collect();
         let running = states.iter().filter(|state| **state == WorkerState::Running).count();
         let mut wanted = 0;
         for (name, scale) in &self.index.scales {

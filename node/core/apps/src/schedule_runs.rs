@@ -17,7 +17,10 @@ use whisp_feeds::app_schedules::AppSchedule;
 use whisp_public_api::bodies::schedules::{RunState, ScheduleKind, ScheduleRun, ScheduleSummary};
 
 use crate::tasks::summary::state_of;
-use crate::tasks::{TaskState, TaskSummary};
+use crate::{
+    task_list::TaskList,
+    tasks::{TaskState, TaskSummary},
+};
 use whisp_invoke::Invoker;
 use whisp_records::activations::record::annotated;
 
@@ -35,6 +38,7 @@ pub struct OutdatedRun {
 
 pub struct ScheduleRuns {
     pub invoker: Invoker,
+    pub tasks: TaskList,
     pub namespace: EntityName,
 }
 
@@ -45,7 +49,7 @@ impl ScheduleRuns {
             ScheduleKind::App { app, process } => self.last_task(app, process).await?.map(|task| task.id),
             ScheduleKind::Function => {
                 let which = Which { name: Some(schedule.name.clone()), ..Which::default() };
-                let fires = self.invoker.activations().summaries(&self.namespace, which, 0, 1).await?;
+                let fires = self.tasks.activations().summaries(&self.namespace, which, 0, 1).await?;
                 fires.first().map(|fire| fire.activation_id)
             }
         };
@@ -64,14 +68,14 @@ impl ScheduleRuns {
 
     #[boxed]
     pub async fn last_task(&self, app: &str, process: &str) -> Result<Option<TaskSummary>, ProposeError> {
-        let tasks = self.invoker.tasks(&self.namespace, Some(app), Some(process), RECENT_TASKS).await?;
+        let tasks = self.tasks.tasks(&self.namespace, Some(app), Some(process), RECENT_TASKS).await?;
         // The ticks that were skipped during a task are newer than it, but must not hide its outcome.
         Ok(tasks.into_iter().max_by_key(|task| task.end.unwrap_or(u64::MAX)))
     }
 
     /// The worst outcome among the fire's rules.
     async fn of_fire(&self, id: ActivationId) -> Result<ScheduleRun, ProposeError> {
-        let Some(fire) = self.invoker.activations().get(&self.namespace, id).await? else {
+        let Some(fire) = self.tasks.activations().get(&self.namespace, id).await? else {
             return Ok(without_record(id, RunState::Unknown));
         };
         let mut runs = Vec::new();
@@ -91,7 +95,7 @@ impl ScheduleRuns {
 
     /// Follows the attempts of the work that `id` belongs to.
     async fn of_activation(&self, id: ActivationId) -> Result<ScheduleRun, ProposeError> {
-        let activations = self.invoker.activations();
+        let activations = self.tasks.activations();
         // In this order, work that ends between the reads is found.
         let query = ActiveQuery { namespace: self.namespace.clone(), id: Some(id), name: None, limit: 1 };
         let active = activations.unfinished(query).await?.pop();
@@ -124,7 +128,7 @@ impl ScheduleRuns {
         let name = app.to_string().split_once('/').map(|(_, name)| name.to_owned());
         let query = ActiveQuery { namespace: self.namespace.clone(), id: None, name, limit: MAX_UNFINISHED };
         let mut outdated = Vec::new();
-        for (record, state) in self.invoker.activations().unfinished_tasks(query).await? {
+        for (record, state) in self.tasks.activations().unfinished_tasks(query).await? {
             let Some(task) = Task::of(&record) else { continue };
             let is_replaced =
                 schedules.iter().any(|it| it.process() == task.process && it.settings.command != task.command);
@@ -142,7 +146,7 @@ impl ScheduleRuns {
     pub async fn drop_retries(&self, runs: Vec<OutdatedRun>) -> Result<(), ProposeError> {
         let cancellations = runs.into_iter().map(|run| async move {
             if !run.is_waiting_retry {
-                self.invoker.await_task(&self.namespace, run.id).await?;
+                self.tasks.await_task(&self.namespace, run.id).await?;
             }
             self.invoker.cancel(&self.namespace, run.id).await
         });

@@ -45,7 +45,6 @@ use whisp_base::fair_permits::SharedBudget;
 use whisp_base::{clock, thread_safe::ThreadSafe};
 use whisp_entities::{EntityError, resolved::ResolvedAction, versions::Selector};
 
-pub(crate) use self::warm_up::WarmingCandidates;
 pub use self::{
     access::{Admission, AppCaller},
     background::{WAIT_UNTIL, wait_until_request},
@@ -61,8 +60,11 @@ pub use crate::{
     chunk::poll_chunk,
     launch::{Failure, FailureKind, ForwardedHeaders, probe::AppOrigins},
 };
-use crate::{launch::Launcher, workers::Workers};
-pub use whisp_invoke::start::NOT_INVOCABLE;
+use crate::{
+    launch::{Launcher, WarmingCandidates},
+    runner::AppRunner,
+    workers::Workers,
+};
 use whisp_invoke::{api_key, context::Context, open_streams::OpenStreams, scheduler::Scheduler};
 
 /// Limits of one node.
@@ -79,15 +81,6 @@ pub struct AppLimits {
 /// The apps of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Apps(Arc<ThreadSafe<Inner>>);
-
-/// What apps share with the invoker.
-pub(crate) struct AppParts {
-    pub scheduler: Arc<Scheduler>,
-    pub launcher: Arc<Launcher>,
-    pub workers: Arc<Workers>,
-    pub streams: Arc<OpenStreams>,
-    pub warming_candidates: Arc<WarmingCandidates>,
-}
 
 struct Inner {
     context: Arc<Context>,
@@ -140,15 +133,14 @@ impl Target {
 
 impl Apps {
     /// Begins to answer peers. At most `max_connections` connections to apps are in use at once.
-    pub(crate) fn start(parts: AppParts, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Self {
-        let AppParts { scheduler, launcher, workers, streams, warming_candidates } = parts;
+    pub fn start(runner: &AppRunner, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Self {
         let apps = Self(Arc::new(ThreadSafe::new(Inner {
-            context: Arc::clone(&launcher.context),
-            scheduler,
-            launcher,
-            workers,
-            streams,
-            warming_candidates,
+            context: Arc::clone(&runner.launcher.context),
+            scheduler: Arc::clone(&runner.scheduler),
+            launcher: Arc::clone(&runner.launcher),
+            workers: Arc::clone(&runner.workers),
+            streams: Arc::clone(&runner.scheduler.shortages.streams),
+            warming_candidates: Arc::clone(&runner.warming_candidates),
             limits,
             connections: SharedBudget::new(max_connections.min(Semaphore::MAX_PERMITS)),
             failed_starts: FailedStarts::default(),

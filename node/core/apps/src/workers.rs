@@ -1,4 +1,4 @@
-//! Workers: the long-running processes of apps. This file lists those of one node, and `invoker/workers.rs` decides which
+//! Workers: the long-running processes of apps. This file lists those of one node, and `reconciler` decides which
 //! they are.
 //!
 //! | module | job |

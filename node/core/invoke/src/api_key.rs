@@ -45,7 +45,7 @@ fn passed_key(keys: &Authenticator, work: &ActionCall) -> Option<String> {
 
 /// The `init_env` of work that stands for a request to `action`, if that is an app. The container starts with this very
 /// value, so its key and its pool always agree.
-pub(crate) fn variables(keys: &Authenticator, owner: &Identity, action: &ResolvedAction) -> Vec<(String, String)> {
+pub fn variables(keys: &Authenticator, owner: &Identity, action: &ResolvedAction) -> Vec<(String, String)> {
     if action.app.is_none() || !action.provides_api_key || action.key_consent(&owner.namespace) != KeyConsent::Given {
         return Vec::new();
     }
@@ -54,7 +54,7 @@ pub(crate) fn variables(keys: &Authenticator, owner: &Identity, action: &Resolve
 
 /// The `environment` in the pool key of work with this `init_env`. A container keeps the variables with which it has started,
 /// so a call that overrides one shares no container with calls that do not.
-pub(crate) fn pool_environment(action: &ResolvedAction, init_env: &[(String, String)]) -> u64 {
+pub fn pool_environment(action: &ResolvedAction, init_env: &[(String, String)]) -> u64 {
     if init_env.is_empty() {
         return action.environment;
     }

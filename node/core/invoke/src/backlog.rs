@@ -66,15 +66,14 @@ use self::{
     shard_gate::ShardGate,
     start_cooldowns::StartCooldowns,
 };
-use crate::{context::Context, launch::Launcher, scheduler::Scheduler, tasks::LocalTasks};
+use crate::{app_host::AppHost, context::Context, scheduler::Scheduler};
 use whisp_records::activations::dead_letters::DeadLetters;
 
 /// The accepted work that this process owns or runs.
 pub(crate) struct Backlog {
     context: Arc<Context>,
     scheduler: Arc<Scheduler>,
-    launcher: Arc<Launcher>,
-    pub tasks: LocalTasks,
+    apps: Arc<dyn AppHost>,
     pub dead_letters: DeadLetters,
     /// One for each shard, so that a shard without a leader holds up no other.
     gates: Vec<ShardGate>,
@@ -115,15 +114,14 @@ impl Backlog {
     pub fn new(
         context: Arc<Context>,
         scheduler: Arc<Scheduler>,
-        launcher: Arc<Launcher>,
+        apps: Arc<dyn AppHost>,
         dead_letters: DeadLetters,
     ) -> Self {
         let gates = context.groups.shards().map(|_| ShardGate::new()).collect();
         Self {
-            tasks: LocalTasks::observing(&context.groups),
             context,
             scheduler,
-            launcher,
+            apps,
             dead_letters,
             gates,
             unqueued: AtomicUsize::new(0),

@@ -28,7 +28,7 @@ pub(crate) fn mounts_large_files(action: &Action) -> bool {
 }
 
 /// `None` if `action` has nothing but its code.
-pub(crate) fn offer(entities: &Entities, action: &ResolvedAction) -> Option<BuildOffer> {
+pub fn offer(entities: &Entities, action: &ResolvedAction) -> Option<BuildOffer> {
     let record = action.build.clone().or_else(|| has_large_files(&action.action).then(Default::default))?;
     let files = large_files::offer(entities, &action.action);
     let (entities, layer, unstored) = (entities.clone(), record.layer.clone(), action.unstored_layer.clone());
@@ -47,7 +47,7 @@ async fn zip_of(entities: &Entities, layer: &DependencyLayer, unstored: Option<B
 }
 
 /// The parts that `files` add to a zip. The bulk comes last, because containers have it below the others.
-pub(crate) async fn parts_of(entities: &Entities, mut files: Vec<CodeFile>) -> Result<Vec<CodePart>, String> {
+pub async fn parts_of(entities: &Entities, mut files: Vec<CodeFile>) -> Result<Vec<CodePart>, String> {
     files.sort_by_key(|file| file.path == BULK_FILE);
     let mut parts = Vec::new();
     for file in files {

@@ -43,14 +43,14 @@ use whisp_entities::{
 };
 use whisp_transport::liveness::Members;
 
-pub(crate) use self::active::ListActive;
+pub use self::active::ListActive;
 pub use self::members::MemberAnswer;
-pub(crate) use self::{
-    active::{ActiveGuard, ActiveTable},
+pub use self::{active::ActiveGuard, hosts::managed_kind};
+pub use self::{
+    active::ActiveTable,
     affected::AffectedPools,
     chains::ContainerChains,
     detach::DetachOnDrop,
-    hosts::managed_kind,
     loans::{Caps, Loan, LoanLedger, LoanList},
 };
 use crate::{
@@ -76,7 +76,7 @@ const SMALL_ARGUMENT_BYTES: usize = 32 << 20;
 /// Arguments up to this size bypass the budget; the connection limit bounds their total.
 pub(crate) const UNCOUNTED: usize = 16 << 10;
 
-pub(crate) struct Context {
+pub struct Context {
     pub config: LiveSetting<InvokeConfig>,
     pub groups: Groups,
     pub members: Members,
@@ -86,17 +86,17 @@ pub(crate) struct Context {
     pub pools: Pools,
     pub records: Records,
     pub metrics: ActivationMetrics,
-    pub stream_metrics: StreamMetrics,
+    pub(crate) stream_metrics: StreamMetrics,
     pub meter: Meter,
     pub tracer: Option<Tracer>,
     pub active: ActiveTable,
-    pub callers: ContainerChains,
+    pub(crate) callers: ContainerChains,
     pub max_call_depth: LiveSetting<u32>,
-    pub loans: LoanLedger,
+    pub(crate) loans: LoanLedger,
     /// `None` in a program that has no data directory.
     pub logs: Option<AppLogs>,
     /// The pools that may have become obsolete.
-    pub affected_pools: WorkQueue<AffectedPools>,
+    pub(crate) affected_pools: WorkQueue<AffectedPools>,
     /// See [`Self::node_name`].
     pub node_name: OnceLock<RawJson>,
     /// `None` in a program that serves no state.
@@ -127,7 +127,7 @@ impl Context {
     }
 
     /// [`Self::spawn`], in the logging context of the caller.
-    pub fn spawn_in_transaction(&self, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_in_transaction(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.spawn(in_this_transaction(work));
     }
 
@@ -166,7 +166,7 @@ impl Context {
     }
 
     /// Checks that the disks have room for new accepted work of `namespace`.
-    pub fn check_space(&self, namespace: &EntityName) -> Result<(), InvocationError> {
+    pub(crate) fn check_space(&self, namespace: &EntityName) -> Result<(), InvocationError> {
         if self.space().is_short() {
             return Err(InvocationError::NoSpace);
         }
@@ -174,13 +174,17 @@ impl Context {
     }
 
     /// Reserves memory for the arguments of `work`.
-    pub fn reserve_arguments(&self, work: &ActionCall) -> Result<Option<BudgetPermit>, InvocationError> {
+    pub(crate) fn reserve_arguments(&self, work: &ActionCall) -> Result<Option<BudgetPermit>, InvocationError> {
         let environment: usize = work.init_env.iter().map(|(name, text)| name.len() + text.len()).sum();
         self.reserve_bytes(&work.namespace, work.arguments.len() + environment)
     }
 
     /// Reserves `bytes` of the budget for arguments. Small arguments need no permit.
-    pub fn reserve_bytes(&self, namespace: &EntityName, bytes: usize) -> Result<Option<BudgetPermit>, InvocationError> {
+    pub(crate) fn reserve_bytes(
+        &self,
+        namespace: &EntityName,
+        bytes: usize,
+    ) -> Result<Option<BudgetPermit>, InvocationError> {
         if bytes <= UNCOUNTED {
             return Ok(None);
         }
@@ -192,7 +196,7 @@ impl Context {
 
     /// A container of this node for `work`, whose start is committed. No other node may run it, so this outlasts a full queue, and
     /// continues during shutdown and on low disk space. Cancel safe.
-    pub async fn container_for_started(
+    pub(crate) async fn container_for_started(
         &self,
         work: &ActionCall,
         action: &ResolvedAction,
@@ -237,13 +241,13 @@ impl Context {
 
     /// Whether the record of unstarted `work` might not fit into the outbox. The outcome is still unknown, so this
     /// assumes a record unless the namespace stores none.
-    pub fn may_lose_record(&self, work: &ActionCall) -> bool {
+    pub(crate) fn may_lose_record(&self, work: &ActionCall) -> bool {
         self.records.are_full(&work.namespace)
             && self.entities.limits_in_effect(&work.namespace).store_activations.unwrap_or(true)
     }
 
     /// Returns the outcome of a blocking call that never ran, and stores its record in the background.
-    pub fn end_without_run(&self, work: &ActionCall, record: Activation) -> Invoked {
+    pub(crate) fn end_without_run(&self, work: &ActionCall, record: Activation) -> Invoked {
         self.meter.calls.count(&record);
         self.count_direct(work, &EndedCall { record: &record, action: None, flow: None });
         self.end_counted(work, record)
@@ -283,7 +287,7 @@ impl Context {
     }
 
     /// The response of an activation that `node` did not finish.
-    pub fn lost_with(&self, node: NodeId) -> Response {
+    pub(crate) fn lost_with(&self, node: NodeId) -> Response {
         let name = self.name_of(node);
         failure(ActivationStatus::WhiskError, &format!("The node '{name}' was lost while it ran this activation."))
     }

@@ -86,7 +86,7 @@ pub enum InvocationError {
 
 impl InvocationError {
     /// The text for the action's owner, if the call got 503 because the cluster lacked something to run it.
-    pub(crate) fn shortage(&self) -> Option<String> {
+    pub fn shortage(&self) -> Option<String> {
         match self {
             Self::Overloaded | Self::NoMemory(_) | Self::NoSpace | Self::OverDiskShare | Self::RecordsWait => {
                 Some(self.to_string())

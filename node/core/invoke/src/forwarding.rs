@@ -6,7 +6,7 @@
 mod activations;
 pub(crate) mod loans;
 mod router;
-pub(crate) mod support;
+pub mod support;
 pub(crate) mod web_call;
 
 use std::{
@@ -25,7 +25,7 @@ use whisp_containers::placement::{self, PeerLoad, PlacementRequest};
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Member;
 
-pub(crate) use self::activations::{BlockingCall, OwnedWork};
+pub use self::activations::{BlockingCall, OwnedWork};
 use crate::{
     FULL_PAUSE,
     context::Context,
@@ -35,7 +35,7 @@ use crate::{
 /// Forwarding stops after this many peers were unable to run the work. More would only delay its local start or its error.
 const MAX_UNABLE: usize = 3;
 /// Extra time for a peer to reply after the caller's deadline. It covers the commit of a call that becomes accepted work.
-pub(crate) const REPLY_GRACE: Duration = Duration::from_secs(3);
+pub const REPLY_GRACE: Duration = Duration::from_secs(3);
 
 pub(crate) struct Forwarder {
     context: Arc<Context>,
@@ -49,7 +49,7 @@ pub(crate) struct Forwarder {
 
 /// Work that a peer can take. `Outcome` is what its source learns if one does.
 #[async_trait]
-pub(crate) trait Forwardable<Outcome: Send>: Sync {
+pub trait Forwardable<Outcome: Send>: Sync {
     fn work(&self) -> &ActionCall;
 
     fn action(&self) -> &Arc<ResolvedAction>;
@@ -61,7 +61,7 @@ pub(crate) trait Forwardable<Outcome: Send>: Sync {
     async fn send(&self, node: NodeId, must_stay: bool) -> PeerReply<Outcome>;
 }
 
-pub(crate) enum PeerReply<Outcome> {
+pub enum PeerReply<Outcome> {
     Taken(Outcome),
     /// The peer knows a better node.
     SentBack,
@@ -196,7 +196,7 @@ impl Forwarder {
 }
 
 /// Whether `deadline` has passed, with a margin for a peer that counts whole milliseconds on its own clock.
-pub(crate) fn is_over(deadline: Instant) -> bool {
+pub fn is_over(deadline: Instant) -> bool {
     Instant::now() + FULL_PAUSE >= deadline
 }
 

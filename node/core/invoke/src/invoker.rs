@@ -10,13 +10,13 @@
 //! | `feed_admission`, `feed_ordering`, `feed_commit` | do the same for a batch of a feed's events, with its position |
 //! | `obsolete`, `restart` | end the containers of old versions, and replace an action's containers on request |
 //! | `redrive`, `cancel` | accept a dead letter again, and list or stop active work |
-//! | `tasks`, `task_output` | submit, list and follow commands that run in apps |
+//! | `tasks`, `ticks` | accept commands that run in apps, on request or by a schedule |
 //! | `logs` | follow and search logs on all nodes |
 //! | `load_check` | initialize a function before it is stored |
 //! | `prefetch` | unpack new versions before their first call |
 //! | `purge` | flush, end or delete what this node holds of a namespace |
 //! | `serve`, `serve_streams` | run what peers forward |
-//! | `kinds`, `min_warm`, `workers` | background tasks for this node's kinds, warm containers and workers |
+//! | `kinds`, `min_warm` | background tasks for this node's kinds and warm containers |
 
 mod blocking;
 mod call_counts;
@@ -43,13 +43,11 @@ mod restart;
 mod rules;
 mod serve;
 mod serve_streams;
-mod task_output;
 mod tasks;
 #[cfg(test)]
 mod tests;
 mod ticks;
 mod unanswered_requests;
-mod workers;
 
 use std::{
     convert::Infallible,
@@ -96,21 +94,18 @@ pub use self::{
 };
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,
-    apps::{AppLimits, AppParts, Apps, WarmingCandidates},
+    app_host::AppHost,
     backlog::Backlog,
     context::{ARGUMENT_BYTES, ActiveTable, ContainerChains, Context, DetachOnDrop},
     grants::Grants,
     job::{Answered, Job},
-    launch::Launcher,
     maps::{MapParts, MapSettings, Maps},
-    open_streams::OpenStreams,
     responder::{Extension, NewResponder, Responder},
     scheduler::Scheduler,
     shortage::Shortages,
     stream::{self, First, Sink, StreamMetrics},
     throttle::{Permit, Throttle},
     traces::Tracer,
-    workers::Workers,
 };
 use whisp_records::activations::disk_shares;
 use whisp_records::{
@@ -154,20 +149,10 @@ struct Inner {
     scheduler: Arc<Scheduler>,
     backlog: Arc<Backlog>,
     throttle: Throttle,
-    launcher: Arc<Launcher>,
-    workers: Arc<Workers>,
-    streams: Arc<OpenStreams>,
-    warming_candidates: Arc<WarmingCandidates>,
+    apps: Arc<dyn AppHost>,
     minimum_states: parking_lot::Mutex<min_warm::MinimumStates>,
     running_logs: RunningLogs,
     new_responder: Option<NewResponder>,
-}
-
-impl Inner {
-    /// Whether a task or worker runs here.
-    fn runs_commands(&self) -> bool {
-        self.workers.leases() > 0 || !self.backlog.tasks.running().is_empty()
-    }
 }
 
 /// The caller of a web action, who always waits.
@@ -178,7 +163,8 @@ struct Visitor {
 }
 
 impl Invoker {
-    pub fn start(setup: Setup, registry: &mut Registry) -> Self {
+    /// Also returns the host of apps, which `apps` makes.
+    pub fn start<A: AppHost>(setup: Setup, registry: &mut Registry, apps: fn(&Arc<Scheduler>) -> A) -> (Self, Arc<A>) {
         let Setup {
             groups,
             entities,
@@ -228,27 +214,21 @@ impl Invoker {
             background,
             draining,
         });
-        let streams = Arc::new(OpenStreams::default());
-        let shortages =
-            Arc::new(Shortages::new(context.pools.clone(), context.generations.clone(), Arc::clone(&streams)));
+        let shortages = Arc::new(Shortages::new(context.pools.clone(), context.generations.clone(), Arc::default()));
         let scheduler = Arc::new(Scheduler::new(Arc::clone(&context), shortages));
-        let launcher = Arc::new(Launcher::new(Arc::clone(&context)));
-        let workers = Arc::new(Workers::new(Arc::clone(&scheduler), Arc::clone(&launcher)));
-        let backlog =
-            Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler), Arc::clone(&launcher), dead_letters));
-        Self(Arc::new(ThreadSafe::new(Inner {
+        let apps = Arc::new(apps(&scheduler));
+        let backlog = Arc::new(Backlog::new(Arc::clone(&context), Arc::clone(&scheduler), apps.clone(), dead_letters));
+        let inner = Inner {
             context,
             scheduler,
             backlog,
             throttle,
-            launcher,
-            workers,
-            streams,
-            warming_candidates: Arc::default(),
+            apps: apps.clone(),
             minimum_states: parking_lot::Mutex::default(),
             running_logs: RunningLogs::default(),
             new_responder,
-        })))
+        };
+        (Self(Arc::new(ThreadSafe::new(inner))), apps)
     }
 
     pub fn disk_shares(&self) -> &disk_shares::DiskShares {
@@ -387,18 +367,6 @@ impl Invoker {
         Maps::new(parts, settings, registry)
     }
 
-    /// Starts serving apps, with at most `max_connections` connections to them in use. Call it once.
-    pub fn start_apps(&self, limits: AppLimits, max_connections: usize, registry: &mut Registry) -> Apps {
-        let parts = AppParts {
-            scheduler: Arc::clone(&self.0.scheduler),
-            launcher: Arc::clone(&self.0.launcher),
-            workers: Arc::clone(&self.0.workers),
-            streams: Arc::clone(&self.0.streams),
-            warming_candidates: Arc::clone(&self.0.warming_candidates),
-        };
-        Apps::start(parts, limits, max_connections, registry)
-    }
-
     pub fn throttle(&self) -> &Throttle {
         &self.0.throttle
     }
@@ -484,18 +452,11 @@ impl Invoker {
         }
     }
 
-    /// Waits until no task or worker runs here.
-    pub async fn commands_ended(&self) {
-        while self.0.runs_commands() {
-            tokio::time::sleep(FULL_PAUSE).await;
-        }
-    }
-
     /// Refuses invocations from now on, and waits until none is under way and all records are committed.
     pub async fn drained(&self) {
         self.0.context.tasks.close();
         self.0.context.tasks.wait().await;
-        self.0.workers.ended(|_| true).await;
+        self.0.apps.workers_ended(None).await;
         tokio::join!(self.0.context.records.settled(), self.0.context.meter.flush());
     }
 
@@ -503,7 +464,7 @@ impl Invoker {
     /// blocking call or a stream would end with the process and leave neither a record nor usage.
     pub async fn interrupt(&self) {
         self.0.context.active.interrupt_all();
-        self.0.workers.all().iter().for_each(|worker| worker.shorten_grace());
+        self.0.apps.interrupt_workers();
         // After a timeout, the shard records the accepted ones when the session ends.
         let _ = tokio::time::timeout(INTERRUPT_TIMEOUT, self.drained()).await;
     }

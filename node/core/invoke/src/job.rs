@@ -71,7 +71,7 @@ pub enum Answered {
 
 /// One activation on its way to a container.
 #[derive(Debug, Clone)]
-pub(crate) struct Job {
+pub struct Job {
     pub work: ActionCall,
     /// The position of the sequence or composition that it is a step of.
     pub flow: Option<Arc<Flow>>,
@@ -83,13 +83,13 @@ pub(crate) struct Job {
     pub task: Option<Arc<Task>>,
     /// Set until its acceptance if the job has an ordering key. From then on, the shard keeps the order.
     pub ordering: Option<Box<OrderingTerms>>,
-    pub unmerged: Option<Box<Unmerged>>,
+    pub(crate) unmerged: Option<Box<Unmerged>>,
     /// Set for an item that its owner may return to its map: the limits under which it was admitted.
-    pub admitted_under: Option<ItemRates>,
+    pub(crate) admitted_under: Option<ItemRates>,
     /// Set if the job was loaded with the input of a fire, which includes these.
-    pub trigger_parameters: Option<RawJson>,
+    pub(crate) trigger_parameters: Option<RawJson>,
     /// Set once a blocking call waits. Its arguments keep this version's parameters even if it then runs a newer one.
-    pub first_action: Option<Arc<ResolvedAction>>,
+    pub(crate) first_action: Option<Arc<ResolvedAction>>,
     /// When the caller made the invocation that this step or attempt belongs to, in milliseconds since the epoch.
     pub invoked_ms: u64,
 }
@@ -132,7 +132,7 @@ impl Job {
     }
 
     /// Whether this step stands for an action that its flow could not resolve.
-    pub fn is_unresolved(&self) -> bool {
+    pub(crate) fn is_unresolved(&self) -> bool {
         self.work.version == Version::Unresolved
     }
 }
@@ -228,12 +228,7 @@ pub(crate) fn unresolved(work: &ActionCall, name: FullyQualifiedName) -> ActionC
 }
 
 /// The pool that runs `work`.
-pub(crate) fn pool_spec(
-    pools: &Pools,
-    generations: &Generations,
-    work: &ActionCall,
-    action: &ResolvedAction,
-) -> PoolSpec {
+pub fn pool_spec(pools: &Pools, generations: &Generations, work: &ActionCall, action: &ResolvedAction) -> PoolSpec {
     let image = match &action.action.exec {
         protocol::entity::Exec::Blackbox { image, .. } => {
             Some(action.image_descriptor.as_ref().unwrap_or(image).clone())
@@ -260,7 +255,7 @@ pub(crate) fn pool_spec(
 }
 
 /// The queue entry of `work` in `lane`, as of now.
-pub(crate) fn entry_of(work: &ActionCall, lane: Lane, origin: Origin) -> Entry {
+pub fn entry_of(work: &ActionCall, lane: Lane, origin: Origin) -> Entry {
     let parentage = &work.lineage.chain.parentage;
     Entry {
         depth: parentage.depth,
@@ -278,7 +273,7 @@ pub(crate) fn transaction(work: &ActionCall) -> Transaction {
 
 /// Containers are shared by one revision of an action, with the same stored init parameters, and one generation of
 /// one invoking namespace only. The isolated items of maps have pools of their own.
-pub(crate) fn pool_id(generations: &Generations, work: &ActionCall, action: &ResolvedAction) -> PoolId {
+pub fn pool_id(generations: &Generations, work: &ActionCall, action: &ResolvedAction) -> PoolId {
     let environment = api_key::pool_environment(action, &work.init_env);
     let environment = match work.lineage.chain.isolation.filter(|_| action.app.is_none()) {
         Some(isolation) => StableHasher::new().u64(environment).str(isolation.element()).finish(),
@@ -310,7 +305,7 @@ pub(crate) fn never_ran(work: &ActionCall, action: &ResolvedAction, response: Re
 }
 
 /// A response that is only an error text.
-pub(crate) fn failure(status: ActivationStatus, text: &str) -> Response {
+pub fn failure(status: ActivationStatus, text: &str) -> Response {
     Response { status, result: Some(RawJson::from(serde_json::json!({ "error": text }))), size: None }
 }
 

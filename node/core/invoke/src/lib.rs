@@ -1,4 +1,4 @@
-//! Runs actions and apps.
+//! Runs functions. The crate of apps shares its `Scheduler` and `Context`, and is called back through [`app_host`].
 //!
 //! A call passes four types, each of which holds only those after it: [`Invoker`], `Backlog`, `Scheduler` and `Context`.
 //! A feature keeps its state in a type of its own, which the layers that use it hold.
@@ -19,6 +19,8 @@
 //! | `built` | what a built version offers to its containers |
 //! | `api_key` | an app's API key, which selects its pool |
 //! | `job` | one activation as the layers pass it on |
+//! | [`task_spec`] | what a task is asked to run |
+//! | [`app_host`] | what the layers need from apps |
 //! | `flow` | the next step of a sequence or composition |
 //! | `context` | what all layers share: shutdown, memory and disk budgets, records, usage and traces |
 //! | `open_streams` | the count of each app's WebSockets and event streams |
@@ -35,30 +37,32 @@
 // The path of a call nests more futures than the default allows when their layout is computed.
 #![recursion_limit = "256"]
 
-mod api_key;
+pub mod api_key;
+pub mod app_host;
 mod backlog;
 pub mod build_history;
-mod built;
+pub mod built;
 pub mod config;
-mod context;
+pub mod context;
 mod error;
 mod flow;
-mod forwarding;
+pub mod forwarding;
 pub mod grants;
 mod invoker;
-mod job;
+pub mod job;
 pub mod large_payloads;
 #[cfg(test)]
 mod layering;
 pub mod maps;
 pub mod media_type;
-mod open_streams;
+pub mod open_streams;
 pub mod responder;
 mod run;
-mod scheduler;
+pub mod scheduler;
 pub mod shortage;
 mod start;
 pub mod stream;
+pub mod task_spec;
 pub mod throttle;
 pub mod traces;
 
@@ -74,7 +78,8 @@ pub use self::{
         Setup, UnansweredRequests, has_active_rule, load_check, parameters_json,
     },
     job::{Answered, Invocation, Invoked},
+    start::NOT_INVOCABLE,
 };
 
 /// Delay between retries and polls, for example when the node is full.
-const FULL_PAUSE: Duration = Duration::from_millis(100);
+pub const FULL_PAUSE: Duration = Duration::from_millis(100);

@@ -7,7 +7,7 @@ use protocol::{EntityName, FullyQualifiedName};
 
 /// The open streams, by namespace and app.
 #[derive(Default)]
-pub(crate) struct OpenStreams(Mutex<Counts>);
+pub struct OpenStreams(Mutex<Counts>);
 
 #[derive(Default)]
 struct Counts {

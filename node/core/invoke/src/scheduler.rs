@@ -28,15 +28,15 @@ use crate::{
     shortage::Shortages,
 };
 
-pub(crate) struct Scheduler {
-    context: Arc<Context>,
+pub struct Scheduler {
+    pub context: Arc<Context>,
     pub forwarder: Arc<Forwarder>,
     pub shortages: Arc<Shortages>,
 }
 
 /// How the wait in the queue has ended.
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one, and a box would cost every call")]
-pub(crate) enum Scheduled<Outcome> {
+pub enum Scheduled<Outcome> {
     /// A container of this node, or the reason why there is none.
     Here(Result<Lease, AcquireError>),
     /// A peer has taken the work.
@@ -86,7 +86,7 @@ impl Scheduler {
     }
 
     /// Whether `error` shows that this node can no longer create containers, while it has peers.
-    pub async fn has_just_broken(&self, error: &AcquireError) -> bool {
+    pub(crate) async fn has_just_broken(&self, error: &AcquireError) -> bool {
         matches!(error, AcquireError::Create(CreateError::Platform(_) | CreateError::NeedsCache))
             && !self.context.members.live().is_empty()
             && self.context.pools.trial_fails().await

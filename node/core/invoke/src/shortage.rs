@@ -16,7 +16,7 @@ use whisp_admin_api::{Audience, MemoryUsage};
 use whisp_containers::{AcquireError, PoolSpec, Pools, spec::WaitCause};
 use whisp_entities::auth::Generations;
 
-pub(crate) use self::response::no_container;
+pub use self::response::no_container;
 pub use self::wait_reasons::WaitReasons;
 use crate::open_streams::OpenStreams;
 
@@ -77,7 +77,7 @@ impl Shortage {
     }
 
     /// Sentences with the cause and the remedy. `subject` is the beginning, such as "The worker".
-    pub(crate) fn explain(&self, subject: &str, audience: Audience<'_>) -> String {
+    pub fn explain(&self, subject: &str, audience: Audience<'_>) -> String {
         let cause = self.cause(audience);
         let limits = match self.obstacle {
             Obstacle::Waiting(WaitCause::Cpu | WaitCause::Instances, _) => return format!("{subject} {cause}."),
@@ -146,7 +146,7 @@ impl Snapshot {
 pub(crate) struct Shortages {
     pools: Pools,
     generations: Generations,
-    streams: Arc<OpenStreams>,
+    pub streams: Arc<OpenStreams>,
     snapshot: Mutex<Option<Arc<Snapshot>>>,
     latest: LatestShortage,
     /// Blocking calls that have timed out in the queue, and are about to get 202.

@@ -27,7 +27,7 @@ use crate::{
     context::Context,
     flow,
     job::{Job, failure, with_current_cap},
-    tasks,
+    task_spec::check_form,
 };
 use whisp_records::activations::record;
 
@@ -172,7 +172,7 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
 
     if let Some(app) = &action.app {
         let checked = match job.task {
-            Some(_) => tasks::check_form(app).and_then(|()| check_action_limits(&action.action, &limits)),
+            Some(_) => check_form(app).and_then(|()| check_action_limits(&action.action, &limits)),
             None => Err(NOT_INVOCABLE.to_owned()),
         };
         let Err(text) = checked else { return Verdict::Run(action) };

@@ -176,7 +176,7 @@ fn merge(call: &Call, action: &ResolvedAction, payload: &str) -> Result<Argument
 pub(crate) async fn check_runnable(call: &Call, action: &ResolvedAction) -> Result<(), ApiError> {
     let (entities, kind) = (&call.state.entities, action.action.exec.kind());
     if action.app.is_some() {
-        return Err(ApiError::bad_request(whisp_apps::serving::NOT_INVOCABLE));
+        return Err(ApiError::bad_request(whisp_invoke::NOT_INVOCABLE));
     }
     if entities.kinds().is_deprecated(kind) {
         return Err(ApiError::bad_request(messages::runtime_deprecated(kind)));

@@ -96,7 +96,8 @@ async fn complete(
         return Ok(apps);
     }
     let statuses = call.state.services.apps.apps.statuses(namespace, &names);
-    let tasks = tokio::time::timeout(TASKS_TIMEOUT, call.state.invoker.tasks(namespace, None, None, MAX_TASKS));
+    let tasks =
+        tokio::time::timeout(TASKS_TIMEOUT, call.state.services.apps.tasks.tasks(namespace, None, None, MAX_TASKS));
     // Boxed to keep them out of every request's future.
     let (statuses, tasks) = Box::pin(join(statuses, tasks)).await;
     let tasks = tasks.ok().and_then(Result::ok);

@@ -54,7 +54,11 @@ async fn with_last_run(
     app: &FullyQualifiedName,
     status: AppScheduleStatus,
 ) -> Result<ListedAppSchedule, ApiError> {
-    let runs = ScheduleRuns { invoker: call.state.invoker.clone(), namespace: app.path.namespace.clone() };
+    let runs = ScheduleRuns {
+        invoker: call.state.invoker.clone(),
+        tasks: call.state.services.apps.tasks.clone(),
+        namespace: app.path.namespace.clone(),
+    };
     let last_run = runs.last_task(&short_name(app), &status.schedule.process()).await?;
     Ok(ListedAppSchedule { schedule: status, last_run })
 }

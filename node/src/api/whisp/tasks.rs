@@ -12,9 +12,10 @@ use protocol::{
     app::processes::{RUN, check_command, check_task_timeout},
     messages,
 };
-use whisp_apps::tasks::{self, OutputChunk, OutputRead, OutputStream, Progress, TaskSpec};
+use whisp_apps::tasks::{OutputChunk, OutputRead, OutputStream, Progress};
 use whisp_base::clock;
 use whisp_entities::auth::Role;
+use whisp_invoke::task_spec::{self, TaskSpec};
 use whisp_public_api::bodies::tasks::{AcceptedRun, TaskOutput, TaskOutputChunk, TaskRequest};
 
 use crate::api::request::{
@@ -35,7 +36,7 @@ fn task_spec(request: TaskRequest, is_interactive: bool) -> Result<TaskSpec, Str
         process: RUN.to_owned(),
         command: request.command,
         timeout: request.timeout_ms.map(Duration::from_millis),
-        retries: tasks::retry_policy(request.retries)?,
+        retries: task_spec::retry_policy(request.retries)?,
         is_interactive,
     })
 }
@@ -65,7 +66,7 @@ pub async fn submit(call: &Call, namespace: EntityName, body: &mut Body) -> Resu
         return Err(ApiError::bad_request(NOT_AN_APP));
     }
     let action = action.serving().ok_or_else(|| ApiError::new(ErrorCode::Conflict, NOT_SERVING))?;
-    action.app.as_deref().map_or(Ok(()), tasks::check_form).map_err(ApiError::bad_request)?;
+    action.app.as_deref().map_or(Ok(()), task_spec::check_form).map_err(ApiError::bad_request)?;
 
     let _permit = invoker.throttle().admit_invocation(call.account()).await?;
     let id = ActivationId::new(clock::unix_ms());
@@ -94,7 +95,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         return Err(ApiError::query("limit", format!("must be {expected}")));
     }
     let process = process.filter(|process| !process.is_empty());
-    let mut tasks = call.state.invoker.tasks(&call.caller.namespace, app, process, limit).await?;
+    let mut tasks = call.state.services.apps.tasks.tasks(&call.caller.namespace, app, process, limit).await?;
     tasks.iter_mut().for_each(|task| task_commands::hide_in_task(call.access.role, task));
     Ok(respond::ok(&tasks))
 }
@@ -102,7 +103,8 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
 /// `GET /{id}`: 200 · 400 · 404.
 pub async fn get(call: &Call, namespace: EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id = call.own_activation(&namespace, id)?;
-    let mut task = call.state.invoker.task(&call.caller.namespace, id).await?.ok_or_else(ApiError::missing)?;
+    let mut task =
+        call.state.services.apps.tasks.task(&call.caller.namespace, id).await?.ok_or_else(ApiError::missing)?;
     task_commands::hide_in_task(call.access.role, &mut task);
     Ok(respond::ok(&task))
 }
@@ -127,7 +129,7 @@ pub async fn output(call: &Call, namespace: EntityName, id: &str) -> Result<Http
 async fn output_document(call: &Call, id: ActivationId, read: OutputRead) -> Result<String, ApiError> {
     let wants_exact = call.query.parsed("exact", "true or false")?.unwrap_or(false);
     let key = (wants_exact && call.access.role >= Role::Deployer).then_some(call.caller.uuid.as_str());
-    let found = call.state.invoker.task_output(&call.caller.namespace, id, read, key).await?;
+    let found = call.state.services.apps.tasks.task_output(&call.caller.namespace, id, read, key).await?;
     let (mut task, page, progress) = found.ok_or_else(ApiError::missing)?;
     task_commands::hide_in_task(call.access.role, &mut task);
     let encode = |chunk: &OutputChunk| {

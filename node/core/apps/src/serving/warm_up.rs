@@ -1,12 +1,8 @@
 //! Gives a candidate that has passed its probe its `min-warm` containers, so that its promotion causes no cold starts.
 
-use std::{
-    collections::HashSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use protocol::{
     app::Form,
     call::ActionCall,
@@ -34,16 +30,6 @@ struct WarmCandidate {
 impl PeerCall for WarmCandidate {
     const CALL: Call = Call::WARM_CANDIDATE;
     type Answer = ();
-}
-
-/// The pools of versions that get their `min-warm` containers ahead of their promotion.
-#[derive(Default)]
-pub(crate) struct WarmingCandidates(Mutex<HashSet<PoolId>>);
-
-impl WarmingCandidates {
-    pub fn contains(&self, pool: &PoolId) -> bool {
-        self.0.lock().contains(pool)
-    }
 }
 
 impl Apps {

@@ -13,9 +13,9 @@ use whisp_base::task::boxed;
 use whisp_cluster::raft::ProposeError;
 use whisp_transport::peers::PeerError;
 
+use super::TaskList;
 use crate::tasks::{OutputPage, OutputRead, Progress, TaskSummary};
 use whisp_invoke::FULL_PAUSE;
-use whisp_invoke::Invoker;
 
 /// How long a read waits for output.
 const LONG_POLL: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ impl PeerCall for ListRunningTasks {
     type Answer = Vec<RunningTask>;
 }
 
-impl Invoker {
+impl TaskList {
     /// The task `id` and its next output. Waits for output or for the end of the task, but not for long.
     /// Its stdout is exact if `key` is the UUID of the key that started it, and if its node still has that.
     #[boxed]
@@ -59,7 +59,7 @@ impl Invoker {
         read: OutputRead,
         key: Option<&str>,
     ) -> Result<Option<(TaskSummary, OutputPage, Progress)>, ProposeError> {
-        let (began, key) = (Instant::now(), key.filter(|_| self.0.context.groups.has_level(FeatureLevel::V8)));
+        let (began, key) = (Instant::now(), key.filter(|_| self.context().groups.has_level(FeatureLevel::V8)));
         loop {
             let Some(task) = self.task(namespace, id).await? else { return Ok(None) };
             let (page, progress) = self.next_page(namespace, &task, read, key).await?;
@@ -81,7 +81,7 @@ impl Invoker {
         read: OutputRead,
         key: Option<&str>,
     ) -> Result<(OutputPage, Progress), ProposeError> {
-        let (context, nothing) = (&self.0.context, OutputPage::empty(read.offset));
+        let (context, nothing) = (self.context(), OutputPage::empty(read.offset));
         let with_progress = |page: OutputPage| {
             let has_ended = task.ends_at(page.offset);
             (page, if has_ended { Progress::Done { is_masked: task.is_stdout_masked } } else { Progress::More })
@@ -124,7 +124,7 @@ impl Invoker {
     ) -> Result<OutputPage, ProposeError> {
         let record = if offset == 0 { self.activations().get(namespace, task.id).await? } else { None };
         Ok(match record {
-            Some(record) => OutputPage::of_record(&record, task.output_bytes),
+            Some(record) => OutputPage::of_log(task.id, &record.logs, task.output_bytes),
             None => OutputPage { has_gap: true, ..OutputPage::empty(task.output_bytes) },
         })
     }
@@ -136,7 +136,7 @@ impl Invoker {
         read: OutputRead,
         key: Option<&str>,
     ) -> Result<Option<(OutputPage, bool)>, PeerError> {
-        let (peers, timeout) = (self.0.context.groups.peers(), LONG_POLL + PEER_TIMEOUT);
+        let (peers, timeout) = (self.context().groups.peers(), LONG_POLL + PEER_TIMEOUT);
         match key {
             Some(key) => peers.call(node, &ReadTaskOutputAs(id, read, key.to_owned()), timeout).await,
             None => Ok(peers.call(node, &ReadTaskOutput(id, read), timeout).await?.map(|page| (page, false))),
@@ -149,34 +149,34 @@ impl Invoker {
         read: OutputRead,
         key: Option<String>,
     ) -> Option<(OutputPage, bool)> {
-        let output = self.0.backlog.tasks.output(id)?;
+        let output = self.0.tasks.output(id)?;
         Some(output.read(read, key.as_deref(), LONG_POLL).await)
     }
 
     /// The tasks of all namespaces that run on `node`.
     #[boxed]
     pub async fn tasks_on(&self, node: NodeId) -> Result<Vec<RunningTask>, PeerError> {
-        let context = &self.0.context;
+        let context = self.context();
         if node == context.groups.node() {
-            Ok(self.0.backlog.tasks.running())
+            Ok(self.0.tasks.running())
         } else {
             context.groups.peers().call(node, &ListRunningTasks, PEER_TIMEOUT).await
         }
     }
 
     pub(super) fn serve_task_reads(&self) {
-        let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
-        let invoker = self.clone();
+        let (peers, runtime) = (self.context().groups.peers(), &self.context().background);
+        let list = self.clone();
         peers.serve(runtime, move |_, ReadTaskOutput(id, read): ReadTaskOutput| {
-            let found = invoker.clone().read_output_here(id, read, None);
+            let found = list.clone().read_output_here(id, read, None);
             async move { found.await.map(|(page, _)| page) }
         });
-        let invoker = self.clone();
+        let list = self.clone();
         peers.serve(runtime, move |_, ReadTaskOutputAs(id, read, key): ReadTaskOutputAs| {
-            invoker.clone().read_output_here(id, read, Some(key))
+            list.clone().read_output_here(id, read, Some(key))
         });
-        let invoker = self.clone();
-        peers.serve(runtime, move |_, _: ListRunningTasks| std::future::ready(invoker.0.backlog.tasks.running()));
+        let list = self.clone();
+        peers.serve(runtime, move |_, _: ListRunningTasks| std::future::ready(list.0.tasks.running()));
     }
 }
 

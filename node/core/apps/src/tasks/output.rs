@@ -11,7 +11,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use protocol::{Activation, codec};
+use protocol::{ActivationId, codec};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
 use whisp_base::clock;
@@ -348,10 +348,10 @@ impl OutputPage {
         Self { chunks: Vec::new(), offset, has_gap: false }
     }
 
-    /// What `record` has of an output of `written` bytes.
-    pub(crate) fn of_record(record: &Activation, written: u64) -> Self {
-        let mut page = Self { has_gap: record.logs.is_empty(), ..Self::empty(written) };
-        let lines: Vec<Line> = record.logs.iter().map(|it| Line::of_activation(it, "", record.activation_id)).collect();
+    /// What the `logs` in the record `id` have of an output of `written` bytes.
+    pub(crate) fn of_log(id: ActivationId, logs: &[String], written: u64) -> Self {
+        let mut page = Self { has_gap: logs.is_empty(), ..Self::empty(written) };
+        let lines: Vec<Line> = logs.iter().map(|it| Line::of_activation(it, "", id)).collect();
         // Each stream may end without a line break, and such lines come last. The length tells how many there are.
         let length: u64 = lines.iter().map(|line| line.text.len() as u64 + 1).sum();
         let unended = length.checked_sub(written).filter(|count| *count <= 2);

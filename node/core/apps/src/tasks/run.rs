@@ -15,10 +15,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use whisp_admin_api::RunningTask;
-use whisp_base::{
-    clock,
-    task::{blocking, boxed},
-};
+use whisp_base::{clock, task::blocking};
 use whisp_containers::{
     Lease,
     app::{AppServer, ProcessExit},
@@ -72,7 +69,6 @@ struct TaskRun<'a> {
 }
 
 /// Returns the record of `task`, which is that of `job`. Dropping the future stops the command.
-#[boxed]
 pub(crate) async fn run(
     launcher: &Launcher,
     tasks: &LocalTasks,

@@ -17,7 +17,6 @@ use crate::{
     job::{Job, transaction},
     run::{self, Ending, Recipient, Used, error_secrets},
     start::{Rejection, Visibility},
-    tasks,
 };
 use whisp_logging::in_transaction;
 
@@ -51,7 +50,7 @@ impl Backlog {
             let ReservedContainer { pool, lease } = held;
             let (mut record, mut used) = match &job.task {
                 Some(task) => {
-                    let mut record = tasks::run(&self.launcher, &self.tasks, &job, task, &action, lease).await;
+                    let mut record = self.apps.run_task(&job, task, &action, lease).await;
                     error_secrets::attach(&mut record, None, &job, &action, &self.context.entities).await;
                     (record, Used::NOTHING)
                 }

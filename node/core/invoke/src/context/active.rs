@@ -95,7 +95,7 @@ impl Entry {
 }
 
 /// Keeps one activation in the table until it is dropped.
-pub(crate) struct ActiveGuard {
+pub struct ActiveGuard {
     stripe: Arc<Stripe>,
     entry: Arc<Entry>,
 }
@@ -220,7 +220,7 @@ impl ActiveGuard {
         self.entry.start_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    pub fn log_watcher(&self) -> Arc<dyn LogWatcher> {
+    pub(crate) fn log_watcher(&self) -> Arc<dyn LogWatcher> {
         self.entry.clone()
     }
 

@@ -275,7 +275,7 @@ fn spare_mb(load: &NodeLoad) -> u64 {
 }
 
 /// `None` for a blackbox action: every backend offers that kind, and decides by the image. Likewise for a built-in one.
-pub(crate) fn managed_kind(action: &ResolvedAction) -> Option<&str> {
+pub fn managed_kind(action: &ResolvedAction) -> Option<&str> {
     match &action.action.exec {
         Exec::Managed { kind, .. } => (kind != BUILTIN).then_some(kind),
         Exec::Blackbox { .. } | Exec::Sequence { .. } => None,

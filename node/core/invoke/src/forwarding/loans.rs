@@ -55,7 +55,7 @@ impl Caps for Context {
 }
 
 /// Answers the lists of the peers, and sends this node's own.
-pub(crate) fn start(context: &Arc<Context>) {
+pub fn start(context: &Arc<Context>) {
     let served = Arc::clone(context);
     context.groups.peers().serve(&context.background, move |caller, list: LoanList| {
         let receive = |lender| served.loans.receive(served.groups.node(), lender, list, &*served, Instant::now());

@@ -32,7 +32,7 @@ pub(crate) enum Support {
 
 /// Repeated attempts to forward work, which began at this time.
 #[derive(Clone, Copy)]
-pub(crate) struct Attempts(pub Instant);
+pub struct Attempts(pub Instant);
 
 impl Attempts {
     pub fn new() -> Self {
@@ -128,6 +128,6 @@ pub(crate) fn unplaceable(reason: &str) -> Response {
 }
 
 /// What a node gossips if it runs `action`.
-pub(crate) fn label(action: &ResolvedAction) -> &str {
+pub fn label(action: &ResolvedAction) -> &str {
     action.built_label.as_deref().unwrap_or_else(|| action.action.exec.kind())
 }

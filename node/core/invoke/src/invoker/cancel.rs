@@ -80,7 +80,7 @@ impl Invoker {
         };
         let (groups, began) = (&self.0.context.groups, Instant::now());
         let store = self.0.context.entities.limits_in_effect(namespace).store_activations.unwrap_or(true);
-        let is_task = self.task(namespace, target.current.id).await?.is_some();
+        let is_task = self.is_task(namespace, target.current.id).await?;
         let mut is_held = false;
         // A flow may move to its next step, and failed work to its next attempt, between the survey and the signal.
         loop {

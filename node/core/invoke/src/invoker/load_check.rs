@@ -64,7 +64,7 @@ impl LoadCheck<'_> {
                 hosts.obstacle().unwrap_or("No node that runs it could take the check.".to_owned()),
             );
         }
-        let Some(work) = self.invoker.warm_up_work(self.action) else {
+        let Some(work) = context.warm_up_work(self.action) else {
             return LoadOutcome::skipped("The namespace has no active user.");
         };
         let work = ActionCall { lineage: "check".into(), ..work };

@@ -19,17 +19,17 @@ use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
-use protocol::{ActivationId, FullyQualifiedName, call::ActionCall};
-use whisp_base::{background::loops::MIN_WARM, clock, metrics::list, task::boxed, thread_safe::ThreadSafe};
+use protocol::{FullyQualifiedName, call::ActionCall};
+use whisp_base::{background::loops::MIN_WARM, metrics::list, task::boxed, thread_safe::ThreadSafe};
 use whisp_containers::{
     Lease, PoolId, PoolSpec,
     min_warm::{self, Demand},
     pool::Initializer,
 };
-use whisp_entities::{check_action_limits, resolved::ResolvedAction};
+use whisp_entities::resolved::ResolvedAction;
 
 use super::{Inner, Invoker};
-use crate::{api_key, run};
+use crate::run;
 
 /// Interval between reconciliations while any action has a minimum.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -68,16 +68,6 @@ impl Invoker {
         list::MIN_WARM.register(registry, reconciler.gauges.clone());
         MIN_WARM.supervise_with(reconciler, |reconciler| Box::pin(reconciler.run()))
     }
-
-    /// A stand-in for an activation of `action` by its own namespace. `None` if that namespace cannot run it.
-    pub(super) fn warm_up_work(&self, action: &ResolvedAction) -> Option<ActionCall> {
-        let owner = self.0.context.keys.owner(&action.action.path.namespace).ok()??;
-        let call = action.call(ActivationId::new(clock::unix_ms()), (&*owner).into(), min_warm::ANNOTATION.into());
-        let init_env = api_key::variables(&self.0.context.keys, &owner, action);
-        let work = ActionCall { binding: None, init_env, ..call };
-        let limits = self.0.context.entities.limits_in_effect(&work.namespace);
-        check_action_limits(&action.action, &limits).ok().map(|()| work)
-    }
 }
 
 impl Reconciler {
@@ -111,7 +101,7 @@ impl Reconciler {
         for (name, request) in &self.index.requests {
             let share = async {
                 let action = context.entities.action(name, None).await.ok()??;
-                self.invoker.warm_up_work(&action)?;
+                context.warm_up_work(&action)?;
                 Some(context.hosts(&action).warm_share(request.count))
             };
             shares.extend(MIN_WARM.isolate(name, share).await.flatten().map(|share| (name.clone(), share)));
@@ -163,7 +153,7 @@ impl Reconciler {
         let Ok(Some(newest)) = context.entities.action(name, None).await else { return Vec::new() };
         let serving = Arc::clone(&newest).kept_warm().and_then(|action| self.target(action, count));
         let candidate = self.target(newest, count);
-        let candidate = candidate.filter(|target| self.invoker.0.warming_candidates.contains(&target.pool.id));
+        let candidate = candidate.filter(|target| self.invoker.0.apps.is_warming(&target.pool.id));
         serving.into_iter().chain(candidate).collect()
     }
 
@@ -171,7 +161,7 @@ impl Reconciler {
         let context = &self.invoker.0.context;
         // The share is that of the newest version, and the version in service may have other requirements.
         let is_allowed = context.hosts(&action).is_allowed_on(context.groups.node());
-        let work = self.invoker.warm_up_work(&action).filter(|_| is_allowed)?;
+        let work = context.warm_up_work(&action).filter(|_| is_allowed)?;
         let pool = context.pool_spec(&work, &action);
         let warm_up = WarmUp { invoker: Arc::downgrade(&self.invoker.0), action, init_env: work.init_env };
         Some(Target { pool, count, initializer: Arc::new(warm_up) })
@@ -196,9 +186,9 @@ impl Initializer for WarmUp {
     async fn initialize(&self, lease: &mut Lease) -> Result<(), String> {
         let stopping = || "the node is shutting down".to_owned();
         let invoker = Invoker(self.invoker.upgrade().ok_or_else(stopping)?);
-        let work = invoker.warm_up_work(&self.action).ok_or("the namespace can no longer run the action")?;
+        let work = invoker.0.context.warm_up_work(&self.action).ok_or("the namespace can no longer run the action")?;
         let work = ActionCall { init_env: self.init_env.clone(), ..work };
-        let warm_up = run::warm_up(&invoker.0.launcher, &work, &self.action, lease);
+        let warm_up = run::warm_up(&invoker.0.context, &*invoker.0.apps, &work, &self.action, lease);
         invoker.0.context.stopping.run_until_cancelled(warm_up).await.ok_or_else(stopping)?
     }
 }

@@ -15,7 +15,7 @@ use whisp_containers::{PoolSpec, Workload};
 use whisp_entities::{EntityError, holds::VersionHolds, versions::Selector};
 
 use super::Invoker;
-use crate::{context::AffectedPools, launch::replaced::is_replaced};
+use crate::context::AffectedPools;
 
 /// Lets requests that were routed before a change reach their containers, and batches changes.
 const DELAY: Duration = Duration::from_millis(250);
@@ -60,7 +60,7 @@ impl ObsoleteContainers {
         match pool.id.workload {
             // Each of their containers ends with its command.
             Workload::Task | Workload::Worker => Ok(false),
-            Workload::Server => Ok(is_replaced(&self.0.0.context, &pool.id).await),
+            Workload::Server => Ok(self.0.0.apps.is_replaced(&pool.id).await),
             Workload::Function => match self.is_current(pool).await {
                 Err(EntityError::Refused(..)) => Ok(true),
                 is_current => Ok(!is_current?),
@@ -74,7 +74,7 @@ impl ObsoleteContainers {
         let is_held = !holds.list_of_maps(HoldKey::prefix(&id.action, id.revision)).await?.is_empty();
         let pin = is_held.then_some(Selector::Revision(id.revision));
         let action = context.entities.resolve_version(&id.action.path.namespace, &id.action, pin).await?;
-        let Some(work) = self.0.warm_up_work(&action) else { return Ok(false) };
+        let Some(work) = context.warm_up_work(&action) else { return Ok(false) };
         // The revision selects a side of a canary, and the namespace must still exist and have access.
         let version = if is_held { Version::Pinned(id.revision) } else { Version::Routed(id.revision) };
         if matches!(context.keys.owner(&id.namespace), Ok(None)) {

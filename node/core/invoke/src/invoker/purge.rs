@@ -77,7 +77,7 @@ impl Invoker {
         let context = &self.0.context;
         if matches!(context.keys.owner(namespace), Ok(None)) {
             // They are about to stop, and add usage and logs until then.
-            self.0.workers.ended(|worker| worker.namespace() == namespace).await;
+            self.0.apps.workers_ended(Some(namespace)).await;
         }
         let shard = context.groups.shard_of(namespace);
         // This changes nothing, and follows the records in each queue of the proposer.

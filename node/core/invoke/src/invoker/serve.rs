@@ -26,6 +26,7 @@ use crate::{
     forwarding::web_call::WebCall,
     job::{Job, action_of, transaction},
     responder::WebRequest,
+    shortage::WaitReasons,
     stream::Sink,
 };
 use whisp_logging::in_transaction;
@@ -67,8 +68,7 @@ impl Invoker {
             let parts = JobParts { task: Some(Arc::new(call.task)), ..JobParts::default() };
             invoker.clone().serve(caller.node, call.run, parts)
         });
-        self.serve_task_reads();
-        self.serve_wait_explanations();
+        WaitReasons::serve(&self.0.context, &self.0.scheduler.shortages);
         crate::forwarding::loans::start(&self.0.context);
         super::min_warm::MinWarmHealth(self.clone()).serve();
     }

@@ -1,6 +1,6 @@
-//! Submits tasks, and reads them from their shard.
+//! Accepts tasks.
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use protocol::{
     ActivationId, EntityName, FullyQualifiedName,
@@ -8,9 +8,8 @@ use protocol::{
     call::{ActionCall, Caller, Lineage, TaskStart, Version},
     cancel::ActiveQuery,
     idempotency::{KeyClaim, Outcome},
-    peer::leader::Which,
     retry::{RetryTerms, WhenFull},
-    task::{self, Task},
+    task::Task,
     work::NewWork,
 };
 use whisp_base::{clock, task::boxed};
@@ -18,19 +17,7 @@ use whisp_cluster::raft::ProposeError;
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
-use crate::{
-    InvocationError,
-    context::DetachOnDrop,
-    job::Job,
-    tasks::{TaskSpec, TaskSummary, summary},
-};
-
-/// The most unfinished tasks that a list considers.
-const MAX_UNFINISHED: u32 = 1000;
-/// How long [`Invoker::await_task`] waits for a record before it checks that the task still exists.
-const AWAIT_ROUND: Duration = Duration::from_secs(30);
-/// The end of a shutdown that is left for killing the last commands and committing their records.
-const RECORD_TIME: Duration = Duration::from_secs(5);
+use crate::{InvocationError, context::DetachOnDrop, job::Job, task_spec::TaskSpec};
 
 /// A task that has not been proposed.
 struct NewTask {
@@ -68,8 +55,8 @@ impl Invoker {
     ) -> Result<(), InvocationError> {
         let _under_way = self.0.context.enter()?;
         // The shard would refuse an old id even if it knows it.
-        let known = self.task(&caller.namespace, id).await;
-        if known.map_err(|error| InvocationError::NotRecorded(error.to_string()))?.is_some() {
+        let is_known = self.is_task(&caller.namespace, id).await;
+        if is_known.map_err(|error| InvocationError::NotRecorded(error.to_string()))? {
             return Ok(());
         }
         let spec = TaskSpec {
@@ -114,6 +101,17 @@ impl Invoker {
         }
     }
 
+    /// Whether `id` is an unfinished or recorded task of `namespace`.
+    pub(super) async fn is_task(&self, namespace: &EntityName, id: ActivationId) -> Result<bool, ProposeError> {
+        // In this order, a task that ends between the two reads is found.
+        let query = ActiveQuery { namespace: namespace.clone(), id: Some(id), name: None, limit: 1 };
+        if !self.activations().unfinished_tasks(query).await?.is_empty() {
+            return Ok(true);
+        }
+        let outcome = self.activations().outcome(namespace, id).await?;
+        Ok(matches!(outcome, Outcome::Ended(record) if Task::of(&record).is_some()))
+    }
+
     /// Adds the task `id` to the audit trail. The entry names only the program, because arguments may be secrets.
     pub async fn audit_task(
         &self,
@@ -123,76 +121,5 @@ impl Invoker {
     ) -> Result<(), ProposeError> {
         let program = command.trim_start().split(|c: char| c.is_whitespace() || c == '=').next().unwrap_or_default();
         self.0.context.groups.audit(format!("run task {id} in {app}: {program}")).await
-    }
-
-    /// `None` if `id` is no task of `namespace`, or if it was withdrawn or its user was removed before it started.
-    #[boxed]
-    pub async fn task(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<TaskSummary>, ProposeError> {
-        // In this order, a task that ends between the two reads is found.
-        let query = ActiveQuery { namespace: namespace.clone(), id: Some(id), name: None, limit: 1 };
-        if let Some(mut task) = self.unfinished_tasks(query).await?.pop() {
-            self.explain_task_waits(namespace, std::slice::from_mut(&mut task)).await;
-            return Ok(Some(task));
-        }
-        Ok(match self.activations().outcome(namespace, id).await? {
-            Outcome::Ended(record) => summary::ended(&record),
-            Outcome::Pending | Outcome::Unrecorded => None,
-        })
-    }
-
-    /// Like [`Self::task`], and waits until the task has ended. Cancel safe.
-    #[boxed]
-    pub async fn await_task(
-        &self,
-        namespace: &EntityName,
-        id: ActivationId,
-    ) -> Result<Option<TaskSummary>, ProposeError> {
-        loop {
-            let task = self.task(namespace, id).await?;
-            if task.as_ref().is_none_or(|task| task.state.has_ended()) {
-                return Ok(task);
-            }
-            self.activations().await_outcome(namespace, id, AWAIT_ROUND).await?;
-        }
-    }
-
-    /// The unfinished tasks and then those that have ended, each the newest first. Without an `app`, which is
-    /// `[package/]name`, only the unfinished ones.
-    #[boxed]
-    pub async fn tasks(
-        &self,
-        namespace: &EntityName,
-        app: Option<&str>,
-        process: Option<&str>,
-        limit: usize,
-    ) -> Result<Vec<TaskSummary>, ProposeError> {
-        let name = app.map(str::to_owned);
-        let query = ActiveQuery { namespace: namespace.clone(), id: None, name, limit: MAX_UNFINISHED };
-        let mut tasks = self.unfinished_tasks(query).await?;
-        tasks.retain(|task| process.is_none_or(|process| task.process == process));
-        tasks.sort_by_key(|task| Reverse(task.id));
-        if let Some(app) = app {
-            self.explain_task_waits(namespace, &mut tasks).await;
-            let which = Which { name: Some(task::filter_name(app, process).to_string()), ..Which::default() };
-            let records = self.activations().summaries(namespace, which, 0, limit).await?;
-            tasks.retain(|task| records.iter().all(|record| record.activation_id != task.id));
-            tasks.extend(records.iter().filter_map(summary::ended));
-        }
-        tasks.truncate(limit);
-        Ok(tasks)
-    }
-
-    pub(super) async fn unfinished_tasks(&self, query: ActiveQuery) -> Result<Vec<TaskSummary>, ProposeError> {
-        let found = self.activations().unfinished_tasks(query).await?;
-        Ok(found.iter().filter_map(|(record, state)| summary::unfinished(record, *state)).collect())
-    }
-
-    /// Makes this node's tasks end with a record within `timeout`, because the node shuts down.
-    pub fn stop_tasks_within(&self, timeout: Duration) {
-        let tasks = &self.0.backlog.tasks;
-        for task in tasks.running() {
-            tracing::info!(id = %task.id, app = task.app, process = task.process, "waiting for a task");
-        }
-        tasks.shut_down_by(tokio::time::Instant::now() + (timeout - RECORD_TIME.min(timeout / 4)));
     }
 }

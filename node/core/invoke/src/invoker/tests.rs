@@ -24,6 +24,7 @@ use protocol::{
     identity::{Identity, NamespaceLimits},
     limits::SystemLimits,
     peer::leader::Which,
+    task::Task,
 };
 use raft_store::{MetaChange, Observer, Options, ShardChange, Store, Timers};
 use serde_json::json;
@@ -34,7 +35,7 @@ use whisp_cluster::{
     sessions::lifecycle,
 };
 use whisp_containers::{
-    PoolConfig,
+    Lease, PoolConfig, PoolId,
     backend::simulated::{SimulatedBackend, SimulatedConfig},
     config::Limits,
     kinds::Kinds,
@@ -249,7 +250,32 @@ async fn invoker(dir: &Path, options: Options, backend: &SimulatedBackend, conta
         groups,
         background: Handle::current(),
     };
-    Invoker::start(setup, &mut registry)
+    Invoker::start(setup, &mut registry, |_| NoApps).0
+}
+
+struct NoApps;
+
+#[async_trait::async_trait]
+impl AppHost for NoApps {
+    async fn run_task(&self, _: &Job, _: &Task, _: &ResolvedAction, _: Lease) -> protocol::Activation {
+        unreachable!("no test has an app")
+    }
+
+    async fn start_server(&self, _: &ActionCall, _: &ResolvedAction, _: &mut Lease) -> Result<(), String> {
+        unreachable!("no test has an app")
+    }
+
+    async fn is_replaced(&self, _: &PoolId) -> bool {
+        unreachable!("no test has an app")
+    }
+
+    fn is_warming(&self, _: &PoolId) -> bool {
+        false
+    }
+
+    async fn workers_ended(&self, _: Option<&EntityName>) {}
+
+    fn interrupt_workers(&self) {}
 }
 
 fn guest() -> EntityName {

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::throttle::FeedTurn;
 use crate::{
-    tasks::{TaskSpec, retry_policy},
+    task_spec::{TaskSpec, retry_policy},
     throttle::Permit,
 };
 

@@ -21,7 +21,7 @@ pub(crate) struct Unmerged {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// The input of a fire or a map. It may not override final parameters, which an update may have added.
     Rule,
     /// A retryable, ordered or delayed call, or a retryable step. A call was checked against final parameters at its acceptance.

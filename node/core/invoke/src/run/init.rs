@@ -25,7 +25,7 @@ use whisp_containers::{
 use whisp_entities::resolved::ResolvedAction;
 
 use super::{Attempt, Findings, call::call, care, forks, loss, not_started, out_of_memory, refused, unreadable};
-use crate::{api_key, built, context::Context, job::failure, launch::Launcher};
+use crate::{api_key, app_host::AppHost, built, context::Context, job::failure};
 use whisp_records::{
     activations::record::Times,
     logs::mask::{mask_call_keys, mask_function_output},
@@ -173,17 +173,18 @@ fn ignored_variables(lease: &Lease, action: &ResolvedAction, env: &[(String, Str
 
 /// Initializes a container without running an activation. An error is the reason, shortened for the log.
 pub(crate) async fn warm_up(
-    launcher: &Launcher,
+    context: &Context,
+    apps: &dyn AppHost,
     work: &ActionCall,
     action: &ResolvedAction,
     lease: &mut Lease,
 ) -> Result<(), String> {
     if action.app.is_some() {
-        return launcher.start_server(work, action, lease).await.map_err(|failure| failure.cause);
+        return apps.start_server(work, action, lease).await;
     }
-    let loaded = load(&launcher.context, work, action, lease).await;
+    let loaded = load(context, work, action, lease).await;
     if loaded.is_ok() {
-        care::begin(&launcher.context, work, action, lease).await;
+        care::begin(context, work, action, lease).await;
     }
     loaded.map(drop).map_err(|failure| match failure {
         InitFailure::NotStarted(reason) => reason,

@@ -9,7 +9,7 @@ use super::Shortages;
 use crate::job::{failure, pool_spec};
 
 /// The failure response when `work` gets no container, or `None` if it may get one later or on another node.
-pub(crate) fn no_container(
+pub fn no_container(
     shortages: &Shortages,
     work: &ActionCall,
     action: &ResolvedAction,

@@ -38,6 +38,7 @@ use protocol::{ByteSize, FullyQualifiedName, TransactionId, app::ingress::AppAcc
 use whisp_apps::{
     serving::{AppCaller, Apps},
     sites::Sites,
+    task_list::TaskList,
 };
 use whisp_base::live::LiveSetting;
 use whisp_gateway::AppHost;
@@ -55,6 +56,7 @@ use crate::api::{
 #[derive(Clone)]
 pub(crate) struct AppService {
     pub apps: Apps,
+    pub tasks: TaskList,
     pub sites: Sites,
     /// The largest request body.
     pub max_body: LiveSetting<ByteSize>,

@@ -25,7 +25,8 @@ const CONCURRENT_READS: usize = 8;
 pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(&namespace, &namespace)?;
     let schedules = Schedules::new(&call.state.services.feeds, namespace.clone());
-    let runs = ScheduleRuns { invoker: call.state.invoker.clone(), namespace };
+    let runs =
+        ScheduleRuns { invoker: call.state.invoker.clone(), tasks: call.state.services.apps.tasks.clone(), namespace };
     let Some(name) = call.query.get("name") else { return list(call, &schedules, &runs).await };
     let id = call.query.get("run").and_then(|id| id.parse::<ActivationId>().ok());
     let id = id.ok_or_else(|| ApiError::query("run", "it must be the id of a run"))?;

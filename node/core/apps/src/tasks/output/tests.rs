@@ -1,7 +1,6 @@
 use std::cell::Cell;
 
 use super::*;
-use whisp_invoke::{backlog::record_if_lost, job::fixtures::work};
 
 async fn read(output: &TaskOutput, offset: u64) -> OutputPage {
     output.read(OutputRead { offset, sets_pace: true }, None, Duration::ZERO).await.0
@@ -12,8 +11,7 @@ fn bytes_of(page: &OutputPage, stream: OutputStream) -> Vec<u8> {
 }
 
 fn recorded(output: &TaskOutput, limit: usize) -> OutputPage {
-    let record = Activation { logs: output.last_lines(limit), ..record_if_lost(&work(), None, 0) };
-    OutputPage::of_record(&record, output.written())
+    OutputPage::of_log(protocol::ActivationId::new(0), &output.last_lines(limit), output.written())
 }
 
 #[tokio::test]
