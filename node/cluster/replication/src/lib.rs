@@ -24,6 +24,7 @@
 //! | [`migration`] | raising older data to the oldest level that is served |
 //! | `token` | rotating the cluster token |
 //! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
+//! | [`batcher`] | summing counts in memory, and committing them to shards |
 //! | `audit` | the trail of who changed what |
 //! | `blob_error` | the errors that blobs and entities share |
 //! | [`entities`] | decoding stored entities to find the blobs they reference |
@@ -32,6 +33,7 @@
 //! | `startup` | opening the groups and attaching features to them |
 
 pub mod audit;
+pub mod batcher;
 mod blob_error;
 pub mod blobs;
 pub mod config;

@@ -74,7 +74,7 @@ impl Gateway {
         let table = Arc::new(RoutingTable::new(groups.store().meta(), key.clone(), routes));
         let observer = Arc::clone(&table);
         groups.observe_meta(move |changes| observer.observe(changes));
-        let recorder = Recorder::new(groups.clone(), work.clone(), registry);
+        let recorder = Recorder::new(groups.clone(), work, registry);
         Self(Arc::new(Inner { config, groups, key, names, table, policies, recorder, writers: Mutex::default() }))
     }
 

@@ -84,7 +84,7 @@ impl Invoker {
         let barrier = ShardOp::Purge(Arc::new(PurgeOp::Records { namespace: namespace.clone(), records: Vec::new() }));
         context.groups.propose_shard(shard, barrier.clone()).await?;
         context.groups.deliver_shard_as(shard, barrier, Priority::Record).await?;
-        context.meter.flush_shard(shard, &context.background).await;
+        context.meter.flush_shard(shard).await;
         context.records.buffers_sent(shard).await
     }
 

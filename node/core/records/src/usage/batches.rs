@@ -7,6 +7,7 @@ use protocol::{
     command::{ShardOp, ShardReply},
     usage::BatchId,
 };
+use tokio::sync::Mutex;
 use whisp_cluster::raft::Groups;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -15,17 +16,19 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct BatchSender {
     groups: Groups,
     shard: ShardId,
-    last: BatchId,
+    /// Locked until the shard has that batch.
+    last: Mutex<BatchId>,
 }
 
 impl BatchSender {
     pub fn new(groups: &Groups, shard: ShardId) -> Self {
-        Self { groups: groups.clone(), shard, last: BatchId { process: rand::random(), sequence: 0 } }
+        Self { groups: groups.clone(), shard, last: Mutex::new(BatchId { process: rand::random(), sequence: 0 }) }
     }
 
     /// Waits until the shard has the batch that `op` builds.
-    pub async fn commit(&mut self, op: impl Fn(SessionId, BatchId) -> ShardOp) {
-        self.last.sequence += 1;
+    pub async fn commit(&self, op: impl Fn(SessionId, BatchId) -> ShardOp) {
+        let mut last = self.last.lock().await;
+        last.sequence += 1;
         let mut was_away = false;
         loop {
             let session = self.groups.session();
@@ -34,7 +37,7 @@ impl BatchSender {
                 if was_away {
                     self.groups.learn_of_purges().await;
                 }
-                match self.groups.insist_shard(self.shard, op(session, self.last)).await {
+                match self.groups.insist_shard(self.shard, op(session, *last)).await {
                     Ok(ShardReply::Accepted | ShardReply::Duplicate) => return,
                     // The next session repeats the batch, without the namespaces that were purged while the node was away.
                     Ok(ShardReply::SessionFenced) => was_away = true,

@@ -2,15 +2,17 @@
 
 use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
 use protocol::{
     Activation, EntityName, ShardId,
     call_stats::{AddCalls, CallCounts, CallKey, CallType, Callee, Refusals, Resolution},
     command::ShardOp,
 };
-use tokio::{runtime::Handle, sync::Notify};
-use whisp_base::{background::loops, clock, task};
-use whisp_cluster::raft::Groups;
+use tokio::runtime::Handle;
+use whisp_base::{background::loops, clock};
+use whisp_cluster::{
+    batcher::{Batcher, Committer},
+    raft::Groups,
+};
 use whisp_entities::{
     Entities,
     auth::Generations,
@@ -28,8 +30,6 @@ use super::{
 };
 use crate::web::{Rules, TOO_LATE};
 
-/// How long calls are summed before they are committed, and so how many a crash can lose. Readers need not wait for it.
-const FLUSH_DELAY: Duration = Duration::from_secs(5);
 /// A row is at most 5 KiB, and one of direct calls 2 KiB, so a batch fits into a log entry.
 const BATCH_ROWS: usize = 256;
 /// Beyond this many uncommitted rows in a shard, further calls lose their name and their minute.
@@ -37,24 +37,25 @@ const MAX_PENDING_ROWS: usize = 20_000;
 
 #[derive(Clone)]
 pub struct CallMeter {
-    groups: Groups,
     generations: Generations,
-    runtime: Handle,
-    shards: Arc<[Arc<PendingCalls>]>,
+    pub(super) batcher: Arc<Batcher<ShardCalls>>,
     pub series: NodeSeries,
 }
 
-/// The uncommitted counts of one shard.
-struct PendingCalls {
+pub(super) struct ShardCalls {
     groups: Groups,
     generations: Generations,
     start: CountStart,
-    rows: Mutex<HashMap<CallKey, PendingSum<CallCounts>>>,
-    direct: Mutex<PendingDirectCalls>,
     entities: Entities,
-    added: Notify,
-    sender: Arc<tokio::sync::Mutex<BatchSender>>,
+    sender: Arc<BatchSender>,
     series: NodeSeries,
+}
+
+/// The uncommitted counts of one shard.
+#[derive(Default)]
+pub(super) struct PendingCalls {
+    rows: HashMap<CallKey, PendingSum<CallCounts>>,
+    direct: PendingDirectCalls,
 }
 
 impl CallMeter {
@@ -63,29 +64,20 @@ impl CallMeter {
         groups: &Groups,
         entities: &Entities,
         generations: &Generations,
-        senders: &[Arc<tokio::sync::Mutex<BatchSender>>],
+        senders: &[Arc<BatchSender>],
         runtime: &Handle,
     ) -> Self {
         let series = NodeSeries::default();
-        let start = |(shard, sender)| {
-            let pending = Arc::new(PendingCalls {
-                groups: groups.clone(),
-                generations: generations.clone(),
-                start: CountStart::new(groups, shard),
-                rows: Mutex::default(),
-                direct: Mutex::default(),
-                entities: entities.clone(),
-                added: Notify::new(),
-                sender: Arc::clone(sender),
-                series: series.clone(),
-            });
-            loops::CALL_COUNTS.spawn(runtime, Arc::clone(&pending), |pending| async move {
-                pending.groups.stopped().run_until_cancelled(pending.run()).await;
-            });
-            pending
+        let of_shard = |shard: ShardId| ShardCalls {
+            groups: groups.clone(),
+            generations: generations.clone(),
+            start: CountStart::new(groups, shard),
+            entities: entities.clone(),
+            sender: Arc::clone(&senders[usize::from(shard.0)]),
+            series: series.clone(),
         };
-        let shards = groups.shards().zip(senders).map(start).collect();
-        Self { groups: groups.clone(), generations: generations.clone(), runtime: runtime.clone(), shards, series }
+        let batcher = Arc::new(Batcher::start(&loops::CALL_COUNTS, groups, runtime, of_shard));
+        Self { generations: generations.clone(), batcher, series }
     }
 
     /// Call it once for each activation that ends, whether or not its record is stored.
@@ -150,36 +142,25 @@ impl CallMeter {
 
     /// Counts a direct call towards the failure rate of its action.
     pub fn count_direct(&self, action: CalledAction, failure: Option<FailedCall>) {
-        let pending = &self.shards[usize::from(self.groups.shard_of(&action.namespace).0)];
-        let mut direct = pending.direct.lock();
-        if direct.is_empty() {
-            pending.added.notify_one();
-        }
-        direct.add(&self.generations, action, failure);
+        self.batcher
+            .add(&action.namespace.clone(), |_, pending| pending.direct.add(&self.generations, action, failure));
     }
 
     fn update(&self, key: CallKey, end_ms: u64, change: impl FnOnce(&mut CallCounts)) {
-        let pending = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
-        match pending.start.decide(end_ms) {
-            CountDecision::Count => pending.update(key, change),
+        self.batcher.add(&key.namespace.clone(), |shard, pending| match shard.start.decide(end_ms) {
+            CountDecision::Count => pending.update(&self.generations, key, change),
             CountDecision::Skip => {}
             CountDecision::Hold => {
                 let mut counts: PendingSum<CallCounts> = PendingSum::begin(&self.generations, &key.namespace);
                 change(&mut counts.value);
-                pending.start.hold(HeldCall { end_ms, key, counts });
-                pending.added.notify_one();
+                shard.start.hold(HeldCall { end_ms, key, counts });
             }
-        }
+        });
     }
 
     /// Waits until `shard` has all calls that were counted before. Cancel safe.
     pub async fn flush(&self, shard: ShardId) {
-        let Some(pending) = self.shards.get(usize::from(shard.0)).cloned() else { return };
-        // The task starts only with the sender, so that callers who give up leave no queue of tasks behind.
-        let mut sender = Arc::clone(&pending.sender).lock_owned().await;
-        let flush = self.groups.stopped().run_until_cancelled_owned(async move { pending.flush(&mut sender).await });
-        // The task fails only if the node stops.
-        let _ = task::spawn_on(&self.runtime, async move { _ = flush.await }).await;
+        self.batcher.flush(shard).await;
     }
 }
 
@@ -197,35 +178,18 @@ fn end_ms(record: &Activation) -> u64 {
 }
 
 impl PendingCalls {
-    fn update(&self, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
-        let mut rows = self.rows.lock();
-        if rows.is_empty() {
-            self.added.notify_one();
-        } else if rows.len() >= MAX_PENDING_ROWS && !rows.contains_key(&key) {
+    fn update(&mut self, generations: &Generations, mut key: CallKey, change: impl FnOnce(&mut CallCounts)) {
+        let rows = &mut self.rows;
+        if rows.len() >= MAX_PENDING_ROWS && !rows.contains_key(&key) {
             let start_ms = Resolution::COARSEST.period_at(key.period.start_ms()).start_ms();
             key = CallKey { period: Resolution::MINUTE.period_at(start_ms), ..key.other() };
         }
-        let sum = rows.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
+        let sum = rows.entry(key).or_insert_with_key(|key| PendingSum::begin(generations, &key.namespace));
         change(&mut sum.value);
     }
+}
 
-    async fn count_held_calls(&self) {
-        for HeldCall { key, counts, .. } in self.start.release(&self.groups).await {
-            if let Some(counts) = counts.unless_purged(&self.generations, &key.namespace) {
-                self.update(key, |sum| sum.add(counts));
-            }
-        }
-    }
-
-    async fn run(&self) {
-        loop {
-            // Flush first, because a restarted loop may have consumed the notification.
-            self.flush(&mut *self.sender.lock().await).await;
-            self.added.notified().await;
-            tokio::time::sleep(FLUSH_DELAY).await;
-        }
-    }
-
+impl ShardCalls {
     fn unpurged(&self, rows: &[(CallKey, PendingSum<CallCounts>)]) -> Vec<(CallKey, CallCounts)> {
         let kept = |(key, sum): &(CallKey, PendingSum<CallCounts>)| {
             Some((key.clone(), sum.unless_purged(&self.generations, &key.namespace)?.clone()))
@@ -244,15 +208,23 @@ impl PendingCalls {
         })
         .await;
     }
+}
 
-    async fn flush(&self, sender: &mut BatchSender) {
-        self.count_held_calls().await;
-        let taken = std::mem::take(&mut *self.rows.lock());
-        let mut rows = Vec::from_iter(taken);
+impl Committer for ShardCalls {
+    type Sums = PendingCalls;
+    /// Readers need not wait for it.
+    const DELAY: Duration = Duration::from_secs(5);
+
+    async fn commit(&self, mut pending: PendingCalls) {
+        for HeldCall { key, counts, .. } in self.start.release(&self.groups).await {
+            if let Some(counts) = counts.unless_purged(&self.generations, &key.namespace) {
+                pending.update(&self.generations, key, |sum| sum.add(counts));
+            }
+        }
+        let mut rows = Vec::from_iter(pending.rows);
         rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.add_to_series(self.unpurged(&rows)).await;
-        let direct = std::mem::take(&mut *self.direct.lock());
-        let direct = direct.into_rows(&self.entities).await;
+        let direct = pending.direct.into_rows(&self.entities).await;
         let (mut rows, mut direct) = (rows.chunks(BATCH_ROWS), direct.chunks(BATCH_ROWS));
         for _ in 0..rows.len().max(direct.len()) {
             let (rows, direct) = (rows.next().unwrap_or_default(), direct.next().unwrap_or_default());
@@ -262,7 +234,7 @@ impl PendingCalls {
                 let (rows, direct) = (self.unpurged(rows), direct.cloned().collect());
                 ShardOp::AddCalls(Arc::new(AddCalls { session, batch, rows, direct }))
             };
-            sender.commit(op).await;
+            self.sender.commit(op).await;
         }
     }
 }

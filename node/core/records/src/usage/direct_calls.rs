@@ -54,10 +54,6 @@ impl CalledAction {
 }
 
 impl PendingDirectCalls {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub fn add(&mut self, generations: &Generations, action: CalledAction, failure: Option<FailedCall>) {
         if self.0.len() >= MAX_PENDING && !self.0.contains_key(&action) {
             return;

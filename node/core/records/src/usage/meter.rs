@@ -7,17 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::{join, join_all};
-use parking_lot::Mutex;
+use futures_util::future::join;
 use protocol::{
     Activation, ShardId,
     command::ShardOp,
     entity::Action,
     usage::{AddUsage, DAY_MS, Totals, UsageKey, billed_usage},
 };
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::runtime::Handle;
 use whisp_base::{background::loops, clock};
-use whisp_cluster::raft::Groups;
+use whisp_cluster::{
+    batcher::{Batcher, Committer},
+    raft::Groups,
+};
 use whisp_entities::{Entities, auth::Generations};
 
 use super::{
@@ -26,12 +28,8 @@ use super::{
     pending::{PendingSum, was_ended_by_purge},
 };
 
-/// How long usage is summed before it is committed, and so how much of it a crash can lose.
-const FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How often the time of a long-running process is added.
 const BILLING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a stopping node waits for a leader.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A row is at most about 1 KiB, so a batch fits into a log entry.
 const BATCH_ROWS: usize = 512;
 /// Beyond this many uncommitted rows in a shard, further actions of a namespace share the row [`OTHER`].
@@ -40,40 +38,26 @@ const OTHER: &str = "(other)";
 
 #[derive(Clone)]
 pub struct Meter {
-    groups: Groups,
     generations: Generations,
-    shards: Vec<Arc<ShardMeter>>,
+    batcher: Arc<Batcher<ShardUsage>>,
     pub calls: CallMeter,
 }
 
-struct ShardMeter {
-    groups: Groups,
+struct ShardUsage {
     generations: Generations,
-    pending: Mutex<BTreeMap<UsageKey, PendingSum<Totals>>>,
-    added: Notify,
-    sender: Arc<tokio::sync::Mutex<BatchSender>>,
+    sender: Arc<BatchSender>,
 }
 
 impl Meter {
     pub fn start(groups: &Groups, entities: &Entities, generations: &Generations, runtime: &Handle) -> Self {
-        let senders: Vec<_> = groups.shards().map(|shard| Arc::new(BatchSender::new(groups, shard).into())).collect();
-        let start = |sender| {
-            let meter = Arc::new(ShardMeter {
-                groups: groups.clone(),
-                generations: generations.clone(),
-                pending: Mutex::default(),
-                added: Notify::new(),
-                sender: Arc::clone(sender),
-            });
-            loops::USAGE.spawn(runtime, Arc::clone(&meter), |meter| async move {
-                meter.groups.stopped().run_until_cancelled(meter.run()).await;
-            });
-            meter
+        let senders: Vec<_> = groups.shards().map(|shard| Arc::new(BatchSender::new(groups, shard))).collect();
+        let of_shard = |shard: ShardId| ShardUsage {
+            generations: generations.clone(),
+            sender: Arc::clone(&senders[usize::from(shard.0)]),
         };
         Self {
-            groups: groups.clone(),
             generations: generations.clone(),
-            shards: senders.iter().map(start).collect(),
+            batcher: Arc::new(Batcher::start(&loops::USAGE, groups, runtime, of_shard)),
             calls: CallMeter::start(groups, entities, generations, &senders, runtime),
         }
     }
@@ -87,15 +71,13 @@ impl Meter {
     }
 
     pub fn add_totals(&self, mut key: UsageKey, totals: &Totals) {
-        let meter = &self.shards[usize::from(self.groups.shard_of(&key.namespace).0)];
-        let mut pending = meter.pending.lock();
-        if pending.is_empty() {
-            meter.added.notify_one();
-        } else if pending.len() >= MAX_PENDING_ROWS && !pending.contains_key(&key) {
-            OTHER.clone_into(&mut key.action);
-        }
-        let sum = pending.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
-        sum.value.add(totals);
+        self.batcher.add(&key.namespace.clone(), |_, rows| {
+            if rows.len() >= MAX_PENDING_ROWS && !rows.contains_key(&key) {
+                OTHER.clone_into(&mut key.action);
+            }
+            let sum = rows.entry(key).or_insert_with_key(|key| PendingSum::begin(&self.generations, &key.namespace));
+            sum.value.add(totals);
+        });
     }
 
     /// Bills one container of `app` until `run` has ended, and adds the time as it passes.
@@ -115,38 +97,26 @@ impl Meter {
         }
     }
 
-    /// Commits the pending usage of `shard`, in a task, because a cancelled flush would lose its batch.
-    pub async fn flush_shard(&self, shard: ShardId, runtime: &Handle) {
-        let meter = Arc::clone(&self.shards[usize::from(shard.0)]);
-        let flush = self.groups.stopped().run_until_cancelled_owned(async move { meter.flush().await });
-        // The task fails only if the node stops.
-        let _ = runtime.spawn(flush).await;
+    /// Commits the pending usage and counts of `shard`. Cancel safe.
+    pub async fn flush_shard(&self, shard: ShardId) {
+        self.batcher.flush(shard).await;
         self.calls.flush(shard).await;
     }
 
     /// Commits all pending usage before shutdown.
     pub async fn flush(&self) {
-        let usage = join_all(self.shards.iter().map(|meter| meter.flush()));
-        let calls = join_all(self.groups.shards().map(|shard| self.calls.flush(shard)));
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, join(usage, calls)).await.is_err() {
+        if join(self.batcher.flush_for_stop(), self.calls.batcher.flush_for_stop()).await != (true, true) {
             tracing::warn!("timed out committing usage and the counts of calls");
         }
     }
 }
 
-impl ShardMeter {
-    async fn run(self: Arc<Self>) {
-        loop {
-            // Flush first, because a restarted loop may have consumed the notification.
-            self.flush().await;
-            self.added.notified().await;
-            tokio::time::sleep(FLUSH_DELAY).await;
-        }
-    }
+impl Committer for ShardUsage {
+    type Sums = BTreeMap<UsageKey, PendingSum<Totals>>;
+    const DELAY: Duration = Duration::from_secs(1);
 
-    async fn flush(&self) {
-        let mut sender = self.sender.lock().await;
-        let pending: Vec<_> = std::mem::take(&mut *self.pending.lock()).into_iter().collect();
+    async fn commit(&self, sums: Self::Sums) {
+        let pending = Vec::from_iter(sums);
         for rows in pending.chunks(BATCH_ROWS) {
             let kept = |(key, sum): &(UsageKey, PendingSum<Totals>)| {
                 Some((key.clone(), *sum.unless_purged(&self.generations, &key.namespace)?))
@@ -154,7 +124,7 @@ impl ShardMeter {
             let op = |session, batch| {
                 ShardOp::AddUsage(Arc::new(AddUsage { session, batch, rows: rows.iter().filter_map(kept).collect() }))
             };
-            sender.commit(op).await;
+            self.sender.commit(op).await;
         }
     }
 }

@@ -9,7 +9,7 @@
 //! | `failed_call` | says why such a call has failed |
 //! | `node_series` | keeps those counts for this node's metrics |
 //! | `pending` | leaves out the sums of namespaces that were purged |
-//! | `batches` | commits usage and counts exactly once |
+//! | `batches` | numbers the batches of usage and counts, so that each is committed exactly once |
 //! | `request` | parses what a report covers |
 //! | `report` | groups and prices the totals |
 

@@ -27,10 +27,6 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub fn is_empty(&self) -> bool {
-        self.totals.is_empty()
-    }
-
     /// Returns false if the buffer is full and the call is not counted.
     pub fn add(&mut self, namespace: &EntityName, response: LoggedResponse) -> bool {
         let mut key = (namespace.clone(), (response.time_ms / MINUTE_MS) as u32, response.series.clone());
