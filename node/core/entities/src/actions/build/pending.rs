@@ -118,7 +118,7 @@ impl Entities {
         Ok(BuildRequest {
             kind,
             source,
-            files: Some(large_files::offer(self, action)),
+            files: large_files::offer(self, action),
             form,
             settings,
             variables: Default::default(),

@@ -179,12 +179,11 @@ impl Entities {
         } else {
             let key = digests.of(&prepared.install_inputs());
             let stored = self.stored_layer(replaced.as_ref().and_then(|(_, record)| record.layer.clone()), &key).await;
-            let layering = Some(Layering { key, stored, reinstall: cache_use == CacheUse::Replace });
+            let layering = Layering { key, stored, reinstall: cache_use == CacheUse::Replace };
             let built = builder.execute(permit, &prepared, layering, log).await;
             let mut output = built.map_err(|error| with_diagnostic(error, &request.kind))?;
-            if let Some(source) = &request.files {
-                large_files::store(Uploads::new(self, &name.path.namespace), &mut output, &source.files, log).await?;
-            }
+            large_files::store(Uploads::new(self, &name.path.namespace), &mut output, &request.files.files, log)
+                .await?;
             let bytes = output.code.len() + output.layer_zip.as_ref().map_or(0, |zip| zip.len());
             let elapsed_ms = started.elapsed().as_millis() as u64;
             tracing::info!(action = %name, bytes, elapsed_ms, "built action");

@@ -13,8 +13,6 @@ use super::{
     large_files::{Source, WrittenFile, absent_from},
 };
 
-/// The most that nodes of release 0.4.0 take.
-const MAX_UNCHUNKED: ByteSize = ByteSize::mib(512);
 /// The free space for which a build evicts cached files. Few outputs come near `builds.max_output`.
 const MAX_REQUESTED_SPACE: ByteSize = ByteSize::mib(512);
 
@@ -41,7 +39,7 @@ pub struct BuildOutput {
 }
 
 impl Builder {
-    /// Without `layering`, everything is installed again and becomes code. Dropping the future ends the build.
+    /// Dropping the future ends the build.
     ///
     /// # Errors
     /// If a step fails, or the build exceeds a limit.
@@ -50,19 +48,19 @@ impl Builder {
         &self,
         permit: &BuildPermit,
         build: &PreparedBuild,
-        layering: Option<Layering>,
+        layering: Layering,
         log: &mut BuildLog,
     ) -> Result<BuildOutput, BuildError> {
         let Some(form) = build.form.clone() else {
             return Ok(BuildOutput { code: build.source.clone(), ..BuildOutput::default() });
         };
-        let large_files = build.files.as_ref().map(|offer| LargeFileWork {
-            mounted: offer.files.iter().map(|file| file.path.as_str().into()).collect(),
+        let large_files = Some(LargeFileWork {
+            mounted: build.files.files.iter().map(|file| file.path.as_str().into()).collect(),
             ..LargeFileWork::default()
         });
         let work = Work { source: form, plan: build.plan.clone(), environment: build.environment.clone(), large_files };
         let building = async {
-            let source = Source::load(&self.jobs, build.source.clone(), build.files.as_ref()).await?;
+            let source = Source::load(&self.jobs, build.source.clone(), &build.files).await?;
             self.build(Box::new(work), &source, layering, log).await
         };
         let built = self.in_time(permit, building).await.flatten();
@@ -74,12 +72,12 @@ impl Builder {
         &self,
         work: Box<Work>,
         source: &Source,
-        layering: Option<Layering>,
+        layering: Layering,
         log: &mut BuildLog,
     ) -> Result<BuildOutput, JobError> {
-        let Some(layering) = layering.filter(|_| !work.plan.install.steps.is_empty()) else {
+        if work.plan.install.steps.is_empty() {
             return self.build_without_layer(work, source, log).await;
-        };
+        }
         match self.build_with_layer(work.clone(), source, layering, log).await {
             Ok(output) => Ok(output),
             Err(InstallError::Job(error)) => Err(error),
@@ -170,14 +168,7 @@ impl Builder {
         if size > self.options.max_output.bytes() {
             return Err(JobError::Failed(exceeds_max_output(self.options.max_output)));
         }
-        let output = match &build.files {
-            Some(offer) => output.take_large_files(&offer.files).ok_or_else(overwritten)?,
-            None if size > MAX_UNCHUNKED.bytes() => {
-                let limit = MAX_UNCHUNKED.as_mib();
-                return Err(JobError::Failed(format!("an output above {limit} MB needs `whisp cluster finalize`")));
-            }
-            None => output,
-        };
+        let output = output.take_large_files(&build.files.files).ok_or_else(overwritten)?;
         let source = &build.source[..];
         if source_in(&output.code, source.len()) == Some(source) { Ok(output) } else { Err(overwritten()) }
     }

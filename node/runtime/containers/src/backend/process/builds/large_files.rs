@@ -31,8 +31,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub async fn load(jobs: &Jobs, code: Bytes, offer: Option<&FileOffer>) -> Result<Self, JobError> {
-        let Some(offer) = offer else { return Ok(Self { code, large_files: None }) };
+    pub async fn load(jobs: &Jobs, code: Bytes, offer: &FileOffer) -> Result<Self, JobError> {
         match jobs.large_files.layer(offer).await {
             Ok(large_files) => Ok(Self { code, large_files }),
             Err(FillError::NoSpace) => Err(JobError::Failed(

@@ -21,8 +21,8 @@ const MAX_PLAN: ByteSize = ByteSize::mib(16);
 pub struct BuildRequest {
     pub kind: String,
     pub source: Bytes,
-    /// Those of the source. `None` below the feature level of large files.
-    pub files: Option<FileOffer>,
+    /// Those of the source.
+    pub files: FileOffer,
     /// `None` if the source runs as it is, and needs only the toolchain of its kind.
     pub form: Option<SourceForm>,
     pub settings: PlanSettings,
@@ -37,7 +37,7 @@ pub struct PreparedBuild {
     /// They stay installed while this is held.
     pub toolchains: ToolchainSet,
     pub(super) source: Bytes,
-    pub(super) files: Option<FileOffer>,
+    pub(super) files: FileOffer,
     pub(super) form: Option<SourceForm>,
     pub(super) environment: StepEnvironment,
     inputs_digest: String,
@@ -127,7 +127,7 @@ impl Builder {
         let Some(form) = request.form.clone() else {
             return Ok(PlannedSource { plan: BuildPlan::for_script(&request.settings), inputs_digest: String::new() });
         };
-        let source = Source::load(&self.jobs, request.source.clone(), request.files.as_ref()).await?;
+        let source = Source::load(&self.jobs, request.source.clone(), &request.files).await?;
         let sandbox = source.sandbox(&self.jobs, "plan").await?;
         let job = JobRequest::Plan { source: form, settings: Box::new(request.settings.clone()) };
         let result = self.result_of(sandbox, job, source.code.clone(), MAX_PLAN.bytes(), log).await?;
