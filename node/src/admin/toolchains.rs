@@ -2,7 +2,7 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /toolchains[?programs=true]` | [`ToolchainReport`] |
+//! | `GET /toolchains` | [`ToolchainReport`] |
 //! | `POST /toolchains/install` [`WantedToolchain`] | [`ToolchainEntry`], when it is installed |
 //! | `POST /toolchains/remove` [`ToolchainId`] | [`ToolchainRemoval`] |
 
@@ -11,9 +11,8 @@ use std::sync::Arc;
 use actix_web::{
     HttpResponse, ResponseError,
     http::StatusCode,
-    web::{Data, Json, Query, ServiceConfig, get, post},
+    web::{Data, Json, ServiceConfig, get, post},
 };
-use protocol::toolchain::Tool;
 use whisp_admin_api::{ToolchainEntry, ToolchainId, ToolchainRemoval, ToolchainReport, WantedToolchain};
 use whisp_containers::backend::toolchains::{ToolchainError, Toolchains};
 
@@ -36,17 +35,8 @@ pub(super) fn routes(config: &mut ServiceConfig) {
         .route("/toolchains/remove", post().to(remove));
 }
 
-#[derive(serde::Deserialize)]
-struct ListQuery {
-    /// The client of release 0.4.0 cannot read a report with system programs.
-    #[serde(default)]
-    programs: bool,
-}
-
-async fn list(admin: Data<AdminState>, query: Query<ListQuery>) -> Reply<ToolchainReport> {
-    let mut report = toolchains(&admin)?.report().await;
-    report.toolchains.retain(|entry| query.programs || entry.tool != Tool::Programs);
-    Ok(Json(report))
+async fn list(admin: Data<AdminState>) -> Reply<ToolchainReport> {
+    Ok(Json(toolchains(&admin)?.report().await))
 }
 
 async fn install(admin: Data<AdminState>, wanted: Json<WantedToolchain>) -> Reply<ToolchainEntry> {
