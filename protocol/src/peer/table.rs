@@ -47,6 +47,7 @@ calls! {
         JOIN = 32;
         GET_TIMERS = 61;
         VERSIONED_JOIN = 92;
+        RUN_STREAMING = 170;
     }
 
     // Raft
@@ -108,7 +109,6 @@ calls! {
     GET_REPORT = 150, Invocations;
     LIST_ACTIVE = 160, Invocations;
     STOP_ACTIVE = 161, Control;
-    RUN_STREAMING = 170, Invocations;
     PULL = 171, Invocations;
     HEARTBEAT_BATCH = 200, Control;
     OPEN = 210, Invocations;

@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// The call `C` for the visitor of a web action. Release 0.5.0 does not serve it.
+/// The call `C` for the visitor of a web action.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WebCall<C>(pub C, pub WebRequest);
 
@@ -43,20 +43,11 @@ impl WebCall<RunHere> {
         sink: Option<&Sink>,
         within: Duration,
     ) -> Result<RanHere, PeerError> {
-        let Some(sink) = sink else { return self.send(peers, node, within).await };
+        let Some(sink) = sink else { return peers.call(node, &self, within).await };
         let Self(run, request) = self;
         let activation_id = run.work.activation_id;
-        let began = WebCall(RunStreaming(run), request).send(peers, node, within).await?;
+        let began = peers.call(node, &WebCall(RunStreaming(run), request), within).await?;
         sink.receive(peers, node, activation_id, began).await
-    }
-}
-
-impl<C: PeerCall> WebCall<C>
-where
-    Self: PeerCall<Answer = C::Answer>,
-{
-    async fn send(self, peers: &Peers, node: NodeId, within: Duration) -> Result<C::Answer, PeerError> {
-        peers.call(node, &self, within).await
     }
 }
 

@@ -14,7 +14,6 @@ use tokio::{
 use super::{Invoker, serve::JobParts};
 use crate::{
     forwarding::web_call::WebCall,
-    responder::WebRequest,
     stream::{
         self, First, Opened, Opening, Reader,
         calls::{Began, PULL_INTERVAL, Pull, Pulled, RunStreaming, Want},
@@ -36,16 +35,10 @@ impl Invoker {
         let (peers, runtime) = (self.0.context.groups.peers(), &self.0.context.background);
         let streams = Streams::default();
         let (invoker, of_runs) = (self.clone(), streams.clone());
-        let begin = move |sender, RunStreaming(call), request| {
+        peers.serve(runtime, move |caller, WebCall(RunStreaming(call), request): WebCall<RunStreaming>| {
             let (sink, opening) = stream::sink();
             let parts = JobParts { request: Some(request), stream: Some(sink), ..JobParts::default() };
-            of_runs.clone().begin(invoker.clone(), opening, invoker.clone().serve(sender, call, parts))
-        };
-        let begin_for_older = begin.clone();
-        peers.serve(runtime, move |caller, call: WebCall<RunStreaming>| begin(caller.node, call.0, call.1));
-        // Release 0.5.0 sends no request.
-        peers.serve(runtime, move |caller, call: RunStreaming| {
-            begin_for_older(caller.node, call, WebRequest::default())
+            of_runs.clone().begin(invoker.clone(), opening, invoker.clone().serve(caller.node, call, parts))
         });
         peers.serve(runtime, move |_, pull: Pull| streams.clone().pull(pull));
     }

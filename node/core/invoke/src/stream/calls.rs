@@ -1,7 +1,7 @@
 //! The peer calls of a forwarded stream. The node with the client pulls, one call at a time, so the client's pace
 //! reaches the action without flow control of its own.
 //!
-//! Only web actions are forwarded this way. They need feature level 2, so no older node gets these calls.
+//! Only web actions are forwarded this way.
 
 use std::time::Duration;
 
@@ -21,11 +21,6 @@ pub(crate) const PULL_INTERVAL: Duration = Duration::from_secs(1);
 /// [`RunHere`] for a caller that accepts a stream.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RunStreaming(pub RunHere);
-
-impl PeerCall for RunStreaming {
-    const CALL: Call = Call::RUN_STREAMING;
-    type Answer = Began;
-}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Began {
