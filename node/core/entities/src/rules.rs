@@ -78,7 +78,7 @@ impl Entities {
                 let status = status(old_trigger.as_ref(), name);
                 let rule = updated(stored, body);
                 if let Some(old) = old_trigger.filter(|(_, old)| old.fqn() != rule.trigger) {
-                    self.change_trigger(&mut txn, old, |trigger| trigger.detach(name))?;
+                    self.change_trigger(&mut txn, old, |trigger| trigger.detach(name));
                 }
                 (rule, status)
             }
@@ -91,7 +91,7 @@ impl Entities {
         }
         whisp_feeds::check_rule_against_feed(source, &rule, &mut txn)?;
         self.attach(&mut txn, trigger, &rule, status)?;
-        txn.ops.push(self.put_op(&Entity::Rule(rule.clone()))?);
+        txn.ops.push(self.put_op(&Entity::Rule(rule.clone())));
         Ok(((rule, status), txn))
     }
 
@@ -126,7 +126,7 @@ impl Entities {
             let ops = vec![MetaOp::Delete(MetaKey::Entity(name.clone()))];
             let mut txn = MetaTxn { conditions: vec![unchanged(&name, Some(revision))], ops };
             match read_trigger(&entities.0.meta, &rule.trigger)? {
-                Some(trigger) => entities.change_trigger(&mut txn, trigger, |trigger| trigger.detach(&name))?,
+                Some(trigger) => entities.change_trigger(&mut txn, trigger, |trigger| trigger.detach(&name)),
                 // The trigger could be recreated and the rule enabled before this commits, leaving a dangling link.
                 None => {
                     let revision = entities.0.meta.entity(&rule.trigger)?.map(|(revision, _)| revision);
@@ -150,7 +150,8 @@ impl Entities {
         if trigger.1.links().len() >= MAX_RULES && trigger.1.status_of(&link.rule).is_none() {
             return Err(EntityError::bad_request(messages::too_many_rules(&rule.trigger, MAX_RULES)));
         }
-        self.change_trigger(txn, trigger, |trigger| trigger.attach(link))
+        self.change_trigger(txn, trigger, |trigger| trigger.attach(link));
+        Ok(())
     }
 
     fn change_trigger(
@@ -158,11 +159,10 @@ impl Entities {
         txn: &mut MetaTxn,
         (revision, mut trigger): (Revision, Trigger),
         change: impl FnOnce(&mut Trigger),
-    ) -> Result<(), EntityError> {
+    ) {
         change(&mut trigger);
         txn.conditions.push(unchanged(&trigger.fqn(), Some(revision)));
-        txn.ops.push(self.put_op(&Entity::Trigger(trigger))?);
-        Ok(())
+        txn.ops.push(self.put_op(&Entity::Trigger(trigger)));
     }
 }
 

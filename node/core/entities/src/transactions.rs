@@ -36,7 +36,7 @@ impl Entities {
     }
 
     /// The op that stores and lists `entity`.
-    pub(super) fn put_op(&self, entity: &Entity) -> Result<MetaOp, EntityError> {
+    pub(super) fn put_op(&self, entity: &Entity) -> MetaOp {
         let (name, collection, updated_ms) = match entity {
             Entity::Action(action) => (action.fqn(), Collection::Actions, action.updated_ms),
             Entity::Package(package) => (package.fqn(), Collection::Packages, package.updated_ms),
@@ -44,7 +44,7 @@ impl Entities {
             Entity::Rule(rule) => (rule.fqn(), Collection::Rules, rule.updated_ms),
         };
         let list = Some(ListEntry { collection, updated_ms });
-        Ok(MetaOp::Put { key: MetaKey::Entity(name), value: codec::encode(entity), list })
+        MetaOp::Put { key: MetaKey::Entity(name), value: codec::encode(entity), list }
     }
 }
 

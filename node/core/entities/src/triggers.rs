@@ -56,7 +56,7 @@ impl Entities {
                 Some((revision, stored)) if overwrite => (Some(revision), updated(stored, body)),
                 Some(_) => return Err(EntityError::conflict(messages::ALREADY_EXISTS)),
             };
-            let ops = vec![entities.put_op(&Entity::Trigger(trigger.clone()))?];
+            let ops = vec![entities.put_op(&Entity::Trigger(trigger.clone()))];
             Ok((trigger, MetaTxn { conditions: vec![unchanged(&name, revision)], ops }))
         })
         .await

@@ -165,15 +165,15 @@ impl<'a> KeyedRequest<'a> {
 }
 
 /// A claim on a random key, with which the shard keeps an unrecorded result for a caller who waits for `wait`.
-pub(crate) fn result_claim(call: &Call, wait: Duration) -> Result<KeyClaim, ApiError> {
-    Ok(KeyClaim {
+pub(crate) fn result_claim(call: &Call, wait: Duration) -> KeyClaim {
+    KeyClaim {
         namespace: call.caller.namespace.clone(),
         digest: KeyDigest(rand::random()),
         fingerprint: Fingerprint(0),
         // The wait begins after the commit.
         ttl_ms: (PROPOSE_TIMEOUT + wait).as_millis() as u64,
         max_keys: call.state.services.idempotency.limits.max_keys,
-    })
+    }
 }
 
 /// Allows the headers of idempotency and ordering keys in the `response` to a CORS preflight that asks for them. Other

@@ -58,7 +58,7 @@ pub(crate) async fn accept(
         return keyed.accepted(invoker.accept_ordered(invocation, terms, Some(keyed.claim())).await);
     }
     let unrecorded_wait = invocation.blocking.filter(|_| !invoker.stores_every_record(&call.caller.namespace));
-    let claim = unrecorded_wait.map(|wait| idempotency::result_claim(call, wait)).transpose()?;
+    let claim = unrecorded_wait.map(|wait| idempotency::result_claim(call, wait));
     match invoker.accept_ordered(invocation, terms, claim).await {
         Ok(id) => Ok(Bound { id, is_replay: false }),
         Err(InvocationError::NotRecorded(reason)) => {

@@ -174,7 +174,7 @@ impl Entities {
         {
             return Err(EntityError::bad_request(messages::executable_needed(kind)));
         }
-        let sent = put.content.exec.take().map(|exec| stored_exec(exec, output)).transpose()?;
+        let sent = put.content.exec.take().map(|exec| stored_exec(exec, output));
         let new_exec = sent.as_ref().map(|(exec, _)| exec.clone());
         let now_ms = clock::unix_ms();
         let given_limits = put.settings.limits.unwrap_or_default();
@@ -272,14 +272,14 @@ pub(crate) fn plan_write(
 }
 
 /// `exec` as it will be stored, and its code.
-fn stored_exec(exec: ExecBody, output: Option<Bytes>) -> Result<(Exec, Option<Bytes>), EntityError> {
+fn stored_exec(exec: ExecBody, output: Option<Bytes>) -> (Exec, Option<Bytes>) {
     let named = |code: CodeBody| {
         let bytes = output.unwrap_or_else(|| code.bytes.into());
         let size = bytes.len() as u64;
         let sha256 = files::sha256(&bytes);
         (CodeRef { sha256, size, binary: code.binary, inline: size <= INLINE_CODE.bytes() }, bytes)
     };
-    Ok(match exec {
+    match exec {
         ExecBody::Managed { kind, main, code } => {
             let (code, bytes) = named(code);
             (Exec::Managed { kind, main, code }, Some(bytes))
@@ -289,7 +289,7 @@ fn stored_exec(exec: ExecBody, output: Option<Bytes>) -> Result<(Exec, Option<By
             (Exec::Blackbox { image, main, code }, bytes)
         }
         ExecBody::Sequence { components } => (Exec::Sequence { components }, None),
-    })
+    }
 }
 
 /// Validation that does not depend on the stored action.
