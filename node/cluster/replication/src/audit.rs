@@ -17,6 +17,7 @@ use protocol::{
     EntityName, Revision, codec,
     command::{MetaCommand, MetaOp, MetaTxn},
     document::{Document, Table},
+    incident::shorten,
 };
 use raft_store::{MetaReader, StoreError, Stored};
 use serde::{Deserialize, Serialize};
@@ -120,7 +121,7 @@ impl Auditor for TrailWriter {
     fn commit_entry<'a>(&'a self, groups: &'a Groups, change: String) -> BoxFuture<'a, Result<(), ProposeError>> {
         Box::pin(async move {
             let Some(actor) = current_actor() else { return Ok(()) };
-            let entry = self.entry(groups, &actor, vec![cut(&change, MAX_TEXT)]).await?;
+            let entry = self.entry(groups, &actor, vec![shorten(&change, MAX_TEXT)]).await?;
             let written = acting(None, groups.write_if(Vec::new(), vec![entry])).await?;
             written.map(drop).ok_or(ProposeError::Timeout)
         })
@@ -140,10 +141,10 @@ impl TrailWriter {
         }
         let entry = Entry {
             time: clock::unix_ms(),
-            who: cut(&actor.who, MAX_TEXT),
-            key: actor.key.as_deref().map(|name| cut(name, MAX_TEXT)),
-            from: cut(&actor.from, MAX_TEXT),
-            request: cut(&actor.request, MAX_REQUEST),
+            who: shorten(&actor.who, MAX_TEXT),
+            key: actor.key.as_deref().map(|name| shorten(name, MAX_TEXT)),
+            from: shorten(&actor.from, MAX_TEXT),
+            request: shorten(&actor.request, MAX_REQUEST),
             changes,
         };
         Ok(entry.put(&format!("{prefix}{:016x}", rand::random::<u64>())))
@@ -208,12 +209,4 @@ fn page(meta: &MetaReader, prefix: &str, before: Option<u64>, limit: usize) -> R
         Ok(AuditEntry { id, namespace, time, who, key, from, request, changes })
     };
     meta.audit_entries(prefix, before.map(Revision), limit)?.into_iter().map(listed).collect()
-}
-
-/// At most `max` bytes of `text`, and an ellipsis if there are more.
-fn cut(text: &str, max: usize) -> String {
-    match (0..=max).rev().find(|end| text.is_char_boundary(*end)) {
-        Some(end) if end < text.len() => format!("{}…", &text[..end]),
-        _ => text.to_owned(),
-    }
 }

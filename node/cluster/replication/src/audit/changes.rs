@@ -4,9 +4,10 @@ use protocol::{
     command::{MetaKey, MetaOp},
     document::Table,
     entity::Collection,
+    incident::shorten,
 };
 
-use super::{MAX_TEXT, cut};
+use super::MAX_TEXT;
 
 /// Further changes of a write are only counted.
 const MAX_NAMED: usize = 5;
@@ -17,7 +18,7 @@ pub(super) fn is_of_trail(op: &MetaOp) -> bool {
 
 pub(super) fn describe(ops: &[MetaOp]) -> Vec<String> {
     let mut all = ops.iter().filter_map(change);
-    let mut changes: Vec<_> = all.by_ref().take(MAX_NAMED).map(|text| cut(&text, MAX_TEXT)).collect();
+    let mut changes: Vec<_> = all.by_ref().take(MAX_NAMED).map(|text| shorten(&text, MAX_TEXT)).collect();
     changes.dedup();
     match all.count() {
         0 => {}

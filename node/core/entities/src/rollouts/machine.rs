@@ -170,8 +170,7 @@ fn after(now_ms: u64, duration: Duration) -> u64 {
 }
 
 fn truncated(mut text: String) -> String {
-    let end = (0..=MAX_CAUSE_BYTES.min(text.len())).rfind(|end| text.is_char_boundary(*end));
-    text.truncate(end.unwrap_or(0));
+    text.truncate(text.floor_char_boundary(MAX_CAUSE_BYTES));
     text
 }
 
