@@ -223,11 +223,6 @@ impl Node {
         self.api_addr
     }
 
-    /// Where the API listens for HTTPS, if it does.
-    pub fn tls_addr(&self) -> Option<SocketAddr> {
-        self.tls_addr
-    }
-
     pub fn registry(&self) -> &Registry {
         &self.admin.registry
     }

@@ -111,11 +111,6 @@ impl Memory {
         self.committed + bytes <= self.capacity()
     }
 
-    /// Whether one would fit after evicting every idle container.
-    pub fn fits_by_evicting(&self, bytes: u64) -> bool {
-        self.committed - self.evictable() + bytes <= self.capacity()
-    }
-
     /// Whether an admitted container can be created now.
     pub fn has_room(&self, bytes: u64) -> bool {
         self.occupied + bytes <= self.capacity()
@@ -216,7 +211,7 @@ mod tests {
         memory.commit(100);
         memory.occupy(100);
         memory.idle(60);
-        assert!(!memory.fits(60) && memory.fits_by_evicting(60) && !memory.fits_by_evicting(61));
+        assert!(!memory.fits(60) && memory.evictable() == 60);
         memory.not_idle(60);
         memory.uncommit(60);
         assert!(memory.fits(60), "it may be decided at once");

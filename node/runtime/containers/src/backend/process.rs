@@ -336,11 +336,6 @@ impl ProcessBackend {
         self.images.as_ref().filter(|images| images.runs(kind, image))
     }
 
-    /// The sandboxes: where containers find the API, and where the node must listen for them.
-    pub fn sandboxes(&self) -> &SandboxHost {
-        &self.host
-    }
-
     fn stores(&self) -> Stores {
         Stores {
             host_folders: Arc::clone(&self.host_folders),

@@ -10,7 +10,6 @@ mod app;
 mod batch;
 
 use std::{
-    collections::VecDeque,
     convert::Infallible,
     fs::File,
     io::Write,
@@ -120,7 +119,6 @@ pub struct SimulatedBackend {
 
 #[derive(Debug, Default)]
 struct Shared {
-    failures: Mutex<VecDeque<CreateError>>,
     created: AtomicUsize,
     alive: AtomicUsize,
     runs: AtomicUsize,
@@ -130,11 +128,6 @@ struct Shared {
 impl SimulatedBackend {
     pub fn new(config: SimulatedConfig) -> Self {
         Self { config, shared: Arc::default() }
-    }
-
-    /// The next `create` fails with `error`; calls queue up.
-    pub fn fail_next_create(&self, error: CreateError) {
-        self.shared.failures.lock().push_back(error);
     }
 
     /// The next use of a new container panics, as an error in a backend would.
@@ -178,9 +171,6 @@ impl Backend for SimulatedBackend {
 
     async fn start(&self, request: ContainerRequest) -> Result<Box<dyn Container>, CreateError> {
         take(self.config.start).await;
-        if let Some(error) = self.shared.failures.lock().pop_front() {
-            return Err(error);
-        }
         if request.workload.is_app() {
             return Ok(super::app_container::AppContainer::boxed(request.spec.name, app::SimulatedApp::default()));
         }
