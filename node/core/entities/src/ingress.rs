@@ -34,7 +34,7 @@ impl Entities {
     /// Changes the settings of the app `name`, and returns all of them.
     ///
     /// # Errors
-    /// Below feature level 4 (400), no such app (404).
+    /// No such app (404).
     #[boxed]
     pub async fn set_ingress(&self, name: FullyQualifiedName, change: IngressChange) -> Result<Ingress, EntityError> {
         self.up_to_date().await?;

@@ -88,7 +88,7 @@ impl Apps {
         let mut probe = Probe::new(&self.0.launcher, &target.action, path.unwrap_or("/"));
         let mut upstream = self.connect(target, Reuse::Never).await?;
         let start_time = upstream.start_time().unwrap_or_default();
-        // The container may be an old one, or on a peer of release 0.3.0, so it need not have passed the gate just now.
+        // The container may be an old one, so it need not have passed the gate just now.
         let deadline = Instant::now() + start_timeout(&target.action);
         loop {
             let response = attempt(deadline, exchange(&mut upstream, &probe.request())).await;

@@ -70,7 +70,7 @@ impl ResolvedAction {
         LogMask::new(self.secrets.as_ref().map(|secrets| Arc::clone(&secrets.patterns)), tokens)
     }
 
-    /// Masks an app's last output, which a peer of release 0.3.0 sends unmasked.
+    /// Masks an app's last output.
     pub fn mask_lines(&self, lines: Vec<String>) -> Vec<String> {
         let mask = self.log_mask(&[]);
         lines.iter().map(|line| mask.apply(line)).collect()

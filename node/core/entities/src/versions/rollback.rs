@@ -100,7 +100,7 @@ impl Entities {
                 let outcome = RolledBack::new(stable.version, stable.version, None);
                 return Ok((outcome, self.plan_undo(versions, failure)?));
             }
-            // Below feature level 4, a copy takes the place of the stable version.
+            // Without a log of rollouts, a copy takes the place of the stable version.
             versions.edit.delete(stable);
         }
         self.plan_rollback(versions, target, &Delivery::Direct, None)

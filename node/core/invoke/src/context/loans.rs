@@ -30,7 +30,7 @@ pub(crate) struct Loan {
     pub is_recalled: bool,
 }
 
-/// All loans of one lender. It needs feature level 7.
+/// All loans of one lender.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LoanList {
     /// It grows with each list, so that a delayed one changes nothing.

@@ -34,7 +34,7 @@ impl PeerCall for LoanList {
     type Answer = Vec<u64>;
 }
 
-/// Asks a full node for one instance of the action. It needs feature level 7.
+/// Asks a full node for one instance of the action.
 #[derive(Serialize, Deserialize)]
 struct RequestLoan(FullyQualifiedName);
 

@@ -41,7 +41,7 @@ impl PeerCall for FlushCalls {
     type Answer = ();
 }
 
-/// Its reads need feature level 6. Cheap to clone.
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct CallCountReader(Arc<Context>);
 

@@ -52,7 +52,7 @@ impl PeerCall for SearchLogs {
     type Answer = Result<Scanned, String>;
 }
 
-/// A call for the lines of some processes only. Release 0.3.0 does not serve it.
+/// A call for the lines of some processes only.
 #[derive(Serialize, Deserialize)]
 struct Filtered<C>(C, ProcessFilter);
 
@@ -67,7 +67,6 @@ impl PeerCall for Filtered<SearchLogs> {
 }
 
 /// A call for a namespace that was purged, with its oldest generation since. The receiver may not know of the purge yet.
-/// It needs feature level 7.
 #[derive(Serialize, Deserialize)]
 struct AfterPurge<C>(C, ProcessFilter, u64);
 

@@ -19,7 +19,6 @@ const BRIEF_WAIT: Duration = Duration::from_millis(500);
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_REASONS_PER_NODE: usize = 200;
 
-/// It needs feature level 5.
 #[derive(Serialize, Deserialize)]
 struct ListWaits(EntityName);
 

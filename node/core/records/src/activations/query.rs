@@ -103,7 +103,7 @@ impl Activations {
         }
     }
 
-    /// The number of the unfinished attempt `id`, if it has a retry policy. A cluster below feature level 7 cannot tell.
+    /// The number of the unfinished attempt `id`, if it has a retry policy.
     pub async fn attempt_number(&self, namespace: &EntityName, id: ActivationId) -> Result<Option<u32>, ProposeError> {
         match self.ask(namespace, Query::Attempt { id }).await? {
             Found::Count(number) => Ok(u32::try_from(number).ok().filter(|number| *number > 0)),
@@ -111,7 +111,7 @@ impl Activations {
         }
     }
 
-    /// The unfinished tasks that `query` selects. It needs feature level 4.
+    /// The unfinished tasks that `query` selects.
     pub async fn unfinished_tasks(&self, query: ActiveQuery) -> Result<Vec<(Activation, ActiveState)>, ProposeError> {
         match self.ask(&query.namespace.clone(), Query::Tasks(query)).await? {
             Found::Tasks(tasks) => Ok(tasks),

@@ -35,7 +35,7 @@ struct NodeStats {
     open_streams: usize,
 }
 
-/// Asks a node for an app's counts by period. Release 0.3.0 does not serve it.
+/// Asks a node for an app's counts by period.
 #[derive(Serialize, Deserialize)]
 struct GetTimeline(FullyQualifiedName);
 

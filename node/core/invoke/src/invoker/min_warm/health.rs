@@ -34,7 +34,7 @@ enum MinimumState {
 #[derive(Default)]
 pub(in crate::invoker) struct MinimumStates(HashMap<FullyQualifiedName, MinimumState>);
 
-/// Asks a node for the state of the function's containers. It needs feature level 7.
+/// Asks a node for the state of the function's containers.
 #[derive(Serialize, Deserialize)]
 struct GetMinimumState(FullyQualifiedName);
 
