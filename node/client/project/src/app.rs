@@ -2,15 +2,12 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `settings`, `processes`, `tags`, `environment` | What the user says about the app, and its variables |
+//! | `environment` | The app's variables |
 //! | `version_flags`, `losses` | The flags and the detected settings that a new version would lose |
-//! | `upload` | Which files go into the archive |
-//! | `bundle` | Plans with `whisp-plan` and zips, without a host |
 //! | `fit`, `local_go` | Adapt a bundle to a host that cannot build it |
-//! | `own_image` | Apps from a Dockerfile or an image archive |
+//! | `own_image` | The flags for a Dockerfile or an image archive |
 //! | `recipe` | What a deployment of the source lacks of the Dockerfile |
 //! | `completeness`, `database_variables` | Refuse an app that would lose its data, or lack what its project declares |
-//! | `describe` | Prints a plan |
 //! | `hosts` | The namespace's host names, and `whisp app host` |
 //! | `certificates` | Waits for their certificates |
 //! | `ingress` | Who may reach an app, and `whisp app access` |
@@ -18,11 +15,11 @@
 //! | `dependents` | What replacing or deleting an app would cost |
 //! | `release`, `commit` | Store a version, with its Git commit |
 //! | `rollout` | Watches the cluster put a version into service |
+//! | `stopped_workers` | Says how to start the workers |
 //! | `versions`, `env_command` | `whisp app versions`, `rollback`, `restart` and `abort`; `whisp app env` |
 //! | `tasks` | `whisp app run`, `attach`, `tasks` and `cancel` |
 //! | `deploy`, `manage` | `whisp app deploy`; `list`, `get` and `delete` |
 
-pub(crate) mod bundle;
 pub(crate) mod certificates;
 pub(crate) mod commit;
 pub(crate) mod completeness;
@@ -30,7 +27,6 @@ mod database_variables;
 mod declared_access;
 pub(crate) mod dependents;
 mod deploy;
-mod describe;
 mod env_command;
 pub(crate) mod environment;
 mod fit;
@@ -40,22 +36,15 @@ mod local_go;
 mod losses;
 mod manage;
 mod own_image;
-pub(crate) mod processes;
 mod recipe;
 pub(crate) mod release;
 pub(crate) mod rollout;
 pub(crate) mod scale;
 pub(crate) mod schedule;
-pub(crate) mod settings;
-mod site_rules;
-pub(crate) mod tags;
+pub(crate) mod stopped_workers;
 pub(crate) mod tasks;
-#[cfg(test)]
-mod tests;
-pub(crate) mod upload;
 pub(crate) mod version_flags;
 mod versions;
-mod workspace;
 
 use protocol::app::ANNOTATION;
 use whisp_client::{Connection, DEFAULT_NAMESPACE, Name, Route, commands::logs, oldest_host};

@@ -12,16 +12,13 @@ use whisp_plan::{RefusalKind, shell};
 
 use crate::{
     Error, Problem, Project,
-    app::bundle,
+    bundle::{self, FileUse},
     init::project_name,
-    manifest::{self, Context, FORMATS, FileUse, Param, Purpose, Reading},
+    manifest::{self, Context, FORMATS, Param, Purpose, Reading},
     problem::{Location, one_line},
-    text_file::read_text,
+    text_file::{DEPLOYMENT_FILES, MANIFESTS, read_text, read_yaml},
     yaml::{self, Node},
 };
-
-pub(crate) const MANIFESTS: [&str; 2] = ["manifest.yaml", "manifest.yml"];
-pub(crate) const DEPLOYMENT_FILES: [&str; 2] = ["deployment.yaml", "deployment.yml"];
 
 /// The flags of wskdeploy that select a project and its inputs.
 #[derive(Clone, Default, clap::Args)]
@@ -307,11 +304,6 @@ fn has_same_owner(_: &Path, _: &Path) -> bool {
 
 fn absolute(path: &Path) -> Result<PathBuf, Error> {
     path::absolute(platform::simplified(path)).map_err(|error| Error::io("locate", path, error))
-}
-
-pub(crate) fn read_yaml(path: &Path) -> Result<Node, Problem> {
-    let name = path.to_string_lossy();
-    yaml::parse(&name, &read_text(path, &name)?)
 }
 
 /// Whether a manifest in `folder` or above it has the `project.name` that is given.

@@ -2,17 +2,9 @@
 
 use whisp_testkit::layers::{Layers, first_word};
 
-/// The modules with which a manifest's apps are checked and bundled.
-const BUNDLING: [&str; 6] =
-    ["app::bundle", "app::environment", "app::hosts", "app::processes", "app::settings", "app::tags"];
-/// Those that may use them from below.
-const READERS: [&str; 3] = ["project", "manifest", "files"];
-
 #[test]
 fn modules_use_only_lower_layers() {
     let mut violations = Layers::read(env!("CARGO_MANIFEST_DIR")).upward_imports();
-    violations.retain(|import| {
-        !(READERS.contains(&first_word(&import.file)) && BUNDLING.iter().any(|module| import.item.starts_with(module)))
-    });
+    violations.retain(|import| !(first_word(&import.file) == "bundle" && first_word(&import.item) == "manifest"));
     assert!(violations.is_empty(), "{violations:#?}");
 }

@@ -1,17 +1,19 @@
 //! Projects: a manifest in wskdeploy's format, and the commands that work on one.
 //!
-//! A module uses only those above it in this table, and a test checks that. The exception is `app`: reading a manifest
+//! A module uses only those above it in this table, and a test checks that. The exception is `bundle`: reading a manifest
 //! bundles its apps, and bundling a site reads the manifests around it, to withhold their files.
 //!
 //! | Module | Job |
 //! | --- | --- |
 //! | `problem` | Each [`Problem`] with its line |
 //! | `error` | [`Error`] |
-//! | `text_file` | Reads a file of a project |
 //! | `yaml` | Reads and writes YAML |
+//! | `text_file` | Names and reads the files of a project |
 //! | `dotenv` | `.env` files, and the names of variables |
 //! | `marker` | The annotation that a deployment leaves for the next one |
 //! | `stage` | Selects a stage's context, and refuses other clusters |
+//! | `host_name` | Labels and domains |
+//! | `bundle` | Plans an app and zips it, without a host |
 //! | `project` | [`Project`]: the entities that a manifest declares |
 //! | `host` | Reads the entities of a host |
 //! | `feed` | Reads its feeds |
@@ -31,6 +33,7 @@
 //! | `dev` | `whisp dev` |
 
 mod app;
+mod bundle;
 mod deploy;
 mod dev;
 mod dotenv;
@@ -40,6 +43,7 @@ mod feed;
 mod files;
 mod function_schedule;
 mod host;
+mod host_name;
 mod init;
 #[cfg(test)]
 mod layering;

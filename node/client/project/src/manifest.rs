@@ -55,7 +55,7 @@ pub(crate) use self::{
     inputs::is_ambiguous,
     overrides::Param,
     protection::is_secret,
-    used_files::{FileUse, UsedFiles, files_used_by},
+    used_files::files_used_by,
     variables::{as_text, escape},
 };
 use self::{
@@ -63,6 +63,7 @@ use self::{
     overrides::{Overrides, Target},
 };
 use crate::{
+    bundle::UsedFiles,
     problem::{Location, Problem},
     project::{DEFAULT_PACKAGE, Entity, Project, Reference, Spec},
     yaml::{Entry, Node},

@@ -7,14 +7,18 @@ use std::{
     sync::Arc,
 };
 
-use protocol::{EntityName, annotations::WEB_EXPORT, app::ingress::IngressChange};
+use protocol::{
+    EntityName,
+    annotations::{SECRETS, WEB_EXPORT},
+    app::ingress::IngressChange,
+};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use whisp_client::image::ImageSource;
 use whisp_cron::AppSchedule;
 
 use crate::{
-    app::bundle::Bundle,
+    bundle::Bundle,
     problem::{Location, Problem},
 };
 
@@ -404,4 +408,9 @@ pub(crate) fn in_package(package: &str, name: &str) -> String {
 /// The inverse of [`in_package`].
 pub(crate) fn split_package(name: &str) -> (&str, &str) {
     name.split_once('/').unwrap_or((DEFAULT_PACKAGE, name))
+}
+
+/// The secrets that an action with these `annotations` gets as variables.
+pub(crate) fn secrets_in(annotations: &Map<String, Value>) -> impl Iterator<Item = &str> {
+    annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }

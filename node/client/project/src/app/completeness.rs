@@ -7,11 +7,8 @@ use whisp_plan::{
     sqlite::Variables,
 };
 
-use super::{bundle::Bundle, schedule};
-use crate::host::Host;
-
-/// Records that the app's owner accepts losing what it keeps in files. Only clients read it.
-pub(crate) const TEMPORARY_DATA: &str = "whisp-temporary-data";
+use super::schedule;
+use crate::{bundle::Bundle, host::Host};
 
 /// What an app has after a deployment, besides its bundle.
 pub(crate) struct Surroundings<'a> {
@@ -62,7 +59,7 @@ mod tests {
     use whisp_client::image::Image;
 
     use super::*;
-    use crate::app::{bundle::AppSource, settings::Settings, tests::folder};
+    use crate::bundle::{AppSource, settings::Settings, tests::folder};
 
     fn refusal(bundle: &Bundle, variables: &[&str]) -> String {
         let variables = &variables.iter().map(|name| ((*name).to_owned(), None)).collect();

@@ -4,13 +4,12 @@ use protocol::app::ANNOTATION;
 use whisp_client::build;
 use whisp_plan::{BuildPlan, FileTree, recipe::DataSigns, settings::NATIVE, sqlite::Variables};
 
-use super::{
-    completeness::TEMPORARY_DATA,
-    environment::{known_value, secrets_in},
-};
+use super::environment::known_value;
 use crate::{
     Error,
+    bundle::TEMPORARY_DATA,
     host::{Host, Stored},
+    project::secrets_in,
 };
 
 /// Parts of the names of the variables that select a database server. Only they are worth downloading the code.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::{
-    files::{MANIFESTS, read_yaml},
+    text_file::{MANIFESTS, read_yaml},
     yaml::{Content, Entry, Node},
 };
 

@@ -24,30 +24,28 @@ use whisp_client::{
 use whisp_plan::PlanSettings;
 
 use super::{
-    bundle::{AppSource, Bundle},
     certificates, commit,
     completeness::Surroundings,
-    dependents, describe,
+    dependents,
     environment::{self, Changes},
     hosts::{self, Hosts},
     ingress::{self, RedirectFlags},
     is_app, losses,
     own_image::OwnImageFlags,
-    own_name, processes,
+    own_name,
     release::Release,
-    rollout,
-    settings::Settings,
-    tags::TagFlags,
+    rollout, stopped_workers,
     version_flags::{self, OmissionFlags, VersionFlag},
 };
 use crate::{
     Error,
-    files::MANIFESTS,
+    bundle::{AppSource, Bundle, FileUse, describe, processes, settings::Settings, tags::TagFlags},
     host::{Host, Lookup, Parameter, Stored},
-    manifest::FileUse,
+    host_name,
     problem::one_line,
-    project::{DEFAULT_PACKAGE, split_package},
+    project::{DEFAULT_PACKAGE, secrets_in, split_package},
     rolled_back,
+    text_file::MANIFESTS,
 };
 
 const HOSTS: &str = "Host names (kept by later deployments)";
@@ -85,10 +83,10 @@ pub struct Arguments {
     #[command(flatten)]
     build: BuildFlags,
     /// Serve the app at this label under the host's apps domain [default for a new app: its name]
-    #[arg(long, value_name = "LABEL", value_parser = hosts::label, help_heading = HOSTS)]
+    #[arg(long, value_name = "LABEL", value_parser = host_name::label, help_heading = HOSTS)]
     host: Vec<String>,
     /// Serve the app at this domain, which an operator has granted to the namespace
-    #[arg(long, value_parser = hosts::domain, help_heading = HOSTS)]
+    #[arg(long, value_parser = host_name::domain, help_heading = HOSTS)]
     domain: Vec<String>,
     /// Give the app no host name, so that only the gateway and the namespace's code reach it
     #[arg(long, conflicts_with_all = ["host", "domain"], help_heading = HOSTS)]
@@ -181,14 +179,14 @@ impl Arguments {
         let has_schedule = stored.is_some() && bundle.has_stored_schedule(&host, &name)?;
         let surroundings = Surroundings { variables: &all_variables, is_new: stored.is_none(), has_schedule };
         bundle.check_complete(&surroundings).map_err(failed)?;
-        stored.iter().try_for_each(|stored| bundle.check_keeps_web(stored)).map_err(failed)?;
+        stored.iter().try_for_each(|stored| bundle.check_keeps_web(&stored.annotation_map())).map_err(failed)?;
         if bundle.login.is_some() {
             let kept = stored.as_ref().map(|_| ingress::read(&host, &name)).transpose()?.unwrap_or_default();
             bundle.check_access(kept.settings.with(self.ingress()).access).map_err(failed)?;
         }
         let wanted = [self.host.as_slice(), &self.domain].concat();
         let wanted = (self.no_host || !wanted.is_empty()).then_some(wanted.as_slice());
-        let default = (stored.is_none() && bundle.has_web()).then(|| hosts::default_label(&name));
+        let default = (stored.is_none() && bundle.has_web()).then(|| host_name::default_label(&name));
         let claims = hosts.missing(&host, &name, wanted, default)?.map_err(failed)?;
         let bundle = Arc::new(bundle).fit(&support).map_err(failed)?;
         self.announce(&bundle, &variables)?;
@@ -232,7 +230,7 @@ impl Arguments {
         let started = hosts::claim_for(&host, &name, &claims, || release.run(&host, &mut warnings));
         warnings.iter().for_each(output::warning);
         let started = started?;
-        processes::note_stopped_workers(&host, &name, &bundle.processes);
+        stopped_workers::note(&host, &name, &bundle.processes);
 
         let after_deployment = |error: whisp_client::Error| error.context(format_args!("app {name} is deployed"));
         let ingress = ingress::apply(&host, &name, self.ingress()).map_err(after_deployment)?;
@@ -297,7 +295,7 @@ impl Arguments {
         let stored = current.as_ref().and_then(|current| current.stored.as_ref());
         let inherited = current.as_ref().map(|current| current.inherited.as_slice()).unwrap_or_default();
         let annotations = stored.map(Stored::annotation_map).unwrap_or_default();
-        let mut secrets: Vec<String> = environment::secrets_in(&annotations).map(str::to_owned).collect();
+        let mut secrets: Vec<String> = secrets_in(&annotations).map(str::to_owned).collect();
         secrets.extend_from_slice(self.secrets.added());
         secrets.retain(|name| !self.secrets.removed().contains(name));
         let all_variables = variables.resulting(stored.map_or(inherited, |stored| &stored.parameters), &secrets);

@@ -15,6 +15,7 @@ use crate::{
     host::{self, Stored},
     manifest::as_text,
     marker::{MARKER, Marker},
+    project::secrets_in,
 };
 
 #[derive(clap::Subcommand)]
@@ -106,7 +107,7 @@ fn list(target: &Target) -> Result<(), Error> {
             add(&parameter.key, parameter.encryption.is_none().then(|| as_text(parameter.json())), source);
         }
     }
-    for secret in environment::secrets_in(&own.annotation_map()) {
+    for secret in secrets_in(&own.annotation_map()) {
         add(secret, None, "secret");
     }
     if target.connection.json {

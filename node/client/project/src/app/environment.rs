@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, env, path::PathBuf};
 
-use protocol::annotations::SECRETS;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use whisp_client::{
     Error,
     commands::{removal, reserved},
@@ -58,11 +57,6 @@ pub(super) fn read(files: &[PathBuf], assignments: &[String], flag: &str) -> Res
         variables.insert(name.to_owned(), value);
     }
     Ok(variables)
-}
-
-/// The secrets that an action with these `annotations` gets as variables.
-pub(crate) fn secrets_in(annotations: &Map<String, Value>) -> impl Iterator<Item = &str> {
-    annotations.get(SECRETS).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// The value of a stored variable, unless it is encrypted.

@@ -9,11 +9,8 @@ use whisp_client::{
 };
 use whisp_plan::{BuildPlan, StepOperation, VersionRange};
 
-use super::{
-    bundle::{AppSource, Bundle, own_program},
-    local_go,
-    upload::Upload,
-};
+use super::local_go;
+use crate::bundle::{AppSource, Bundle, own_program, upload::Upload};
 
 impl Bundle {
     /// The bundle that the host gets, which is usually this one.

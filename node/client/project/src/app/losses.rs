@@ -4,11 +4,11 @@ use protocol::app::{ANNOTATION, processes::RELEASE};
 use serde_json::json;
 use whisp_client::commands::table::cell;
 
-use super::{
+use super::version_flags::VersionFlag;
+use crate::{
     bundle::{AppSource, Bundle},
-    version_flags::VersionFlag,
+    host::Stored,
 };
-use crate::host::Stored;
 
 /// `bundle` replaces the `stored` app. The user already knows of the `omitted` flags.
 pub(super) fn warnings(stored: &Stored, bundle: &Bundle, omitted: &[VersionFlag]) -> Vec<String> {

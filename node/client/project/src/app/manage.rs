@@ -27,9 +27,10 @@ use whisp_public_api::bodies::{
     tasks::TaskSummary,
 };
 
-use super::{dependents::confirm_deletion, hosts::Hosts, ingress, is_app, own_name, schedule, tags};
+use super::{dependents::confirm_deletion, hosts::Hosts, ingress, is_app, own_name, schedule};
 use crate::{
     Error,
+    bundle::tags,
     host::{self, Host, Stored},
 };
 

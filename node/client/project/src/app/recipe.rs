@@ -10,16 +10,15 @@ mod steps;
 mod tests;
 mod variables;
 
-use protocol::app::{Form, NATIVE_IMAGE};
+use protocol::app::Form;
 use whisp_client::output;
 use whisp_plan::{
     BuildPlan, FileTree, is_unbuilt_language_warning,
-    recipe::{Recipe, is_data_loss, volume_warning},
+    recipe::{Recipe, is_data_loss},
 };
 
 use self::commands::PlannedCommands;
-use super::bundle::Bundle;
-use crate::problem::one_line;
+use crate::{bundle::Bundle, problem::one_line};
 
 /// Of each kind.
 const MAX_NOTES: usize = 12;
@@ -71,16 +70,6 @@ impl Bundle {
         let files = "Files that the app writes are lost when its container stops; keep data in a database server.";
         let memory = "Requests can reach several containers. If the app keeps sessions or rooms in one, add --sticky.";
         is_server.then_some(files).into_iter().chain(is_spread.then_some(memory))
-    }
-
-    /// The warning of the volumes that a source folder declares.
-    pub(super) fn lost_volumes(&self) -> Option<String> {
-        volume_warning(&self.source_tree().filter(|_| self.app.form != Form::Static)?, None, &[])
-    }
-
-    fn source_tree(&self) -> Option<FileTree> {
-        let is_source = self.image.as_deref().is_none_or(|image| image == NATIVE_IMAGE) && self.source.path.is_dir();
-        is_source.then(|| FileTree::folder(&self.source.path))
     }
 }
 

@@ -8,11 +8,13 @@ use whisp_client::{Error, Reply, Route, build::PLAN_ANNOTATION};
 use whisp_public_api::bodies::rollouts::RolloutStatus;
 
 use super::{
-    bundle::Bundle,
     commit,
     rollout::{self, RolloutError},
 };
-use crate::host::{self, Host};
+use crate::{
+    bundle::Bundle,
+    host::{self, Host},
+};
 
 pub(crate) struct Release {
     /// `[package/]name`.

@@ -26,8 +26,8 @@ use whisp_public_api::bodies::{
 };
 
 use self::output::{Destination, Follower};
-use super::{manage::Target, own_name, processes::parse_duration};
-use crate::{Error, host::Host};
+use super::{manage::Target, own_name};
+use crate::{Error, bundle::processes::parse_duration, host::Host};
 
 /// The exit codes of `timeout`: the time limit was reached, or the command has no code of its own to report.
 const TIMED_OUT: u8 = 124;

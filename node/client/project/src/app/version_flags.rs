@@ -21,8 +21,10 @@ pub(super) use self::{
     choice::OmissionFlags,
     recorded::{of_version, record},
 };
-use super::{bundle::AppSource, completeness::TEMPORARY_DATA};
-use crate::manifest::as_text;
+use crate::{
+    bundle::{AppSource, TEMPORARY_DATA},
+    manifest::as_text,
+};
 
 /// Every such flag of `whisp app deploy`. A test lists all others.
 #[rustfmt::skip]

@@ -8,10 +8,9 @@ use serde_json::{Value, json};
 use whisp_client::Error;
 
 use crate::{
-    app::environment::secrets_in,
     host::{Host, Stored},
     marker::{MARKER, Marker},
-    project::Entity,
+    project::{Entity, secrets_in},
 };
 
 /// The names of the variables and secrets that the manifest gives `app`.

@@ -19,11 +19,11 @@ use super::{
 use crate::{
     EntityKind,
     app::{
-        bundle::Bundle,
         is_app,
         release::{Release, remove_annotations},
         version_flags,
     },
+    bundle::Bundle,
     host::{Parameter, Stored},
     manifest::with_keys,
     project::{App, Entity},
@@ -122,7 +122,7 @@ impl Planner<'_> {
         image: Option<Image>,
     ) -> Option<Arc<Bundle>> {
         let declared = entity.app()?.bundle.as_ref()?;
-        let checked = stored.map_or(Ok(()), |stored| declared.check_keeps_web(stored));
+        let checked = stored.map_or(Ok(()), |stored| declared.check_keeps_web(&stored.annotation_map()));
         let fitted = checked.and_then(|()| Arc::clone(declared).fit(support));
         let mut bundle = fitted.map_err(|cause| self.problems.push(entity.at.problem(with_keys(&cause)))).ok()?;
         // An earlier deployment may have compiled the same source here.

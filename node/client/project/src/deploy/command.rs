@@ -22,8 +22,9 @@ use crate::{
         certificates,
         hosts::Hosts,
         ingress::{self, AccessNote},
-        processes, rollout,
+        rollout, stopped_workers,
     },
+    bundle::processes,
     host::Host,
     manifest::{Purpose, Reading},
     problem::{Location, one_line},
@@ -122,7 +123,7 @@ pub(crate) fn deploy(
         report.urls.splice(0..0, endpoints(&host, &project)?);
     }
     for app in apps.iter().filter(|app| report.changes.iter().any(|change| change.name == app.name)) {
-        processes::note_stopped_workers(&host, &app.name, &processes::of(&app.annotations));
+        stopped_workers::note(&host, &app.name, &processes::of(&app.annotations));
     }
     let changed = || report.changes.iter().filter(|change| change.operation == Operation::Create);
     let mut new_apps =

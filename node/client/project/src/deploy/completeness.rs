@@ -6,15 +6,12 @@ use whisp_plan::sqlite::Variables;
 use super::plan::Planner;
 use crate::{
     EntityKind,
-    app::{
-        bundle::Bundle,
-        completeness::Surroundings,
-        environment::{known_value, secrets_in},
-    },
+    app::{completeness::Surroundings, environment::known_value},
+    bundle::Bundle,
     host::Stored,
     manifest::{as_text, with_keys},
     marker::{MARKER, Marker},
-    project::{Entity, split_package},
+    project::{Entity, secrets_in, split_package},
 };
 
 impl Planner<'_> {

@@ -11,9 +11,8 @@ use whisp_client::{Name, build::PLAN_ANNOTATION, scalars};
 
 use super::{compare, plan::Planner};
 use crate::{
-    app::environment::secrets_in,
     host::{self, Parameter, Stored},
-    project::{Action, Entity, Inputs, LIMITS, Spec},
+    project::{Action, Entity, Inputs, LIMITS, Spec, secrets_in},
 };
 
 pub(super) const INPUT: &str = "input ";

@@ -5,6 +5,7 @@ use whisp_client::Error;
 use super::plan::Planner;
 use crate::{
     app::hosts::{self, Availability, Hosts},
+    host_name,
     project::{App, Entity},
     stage::{OtherStage, StageChoice},
 };
@@ -34,13 +35,13 @@ impl Planner<'_> {
     }
 
     fn default_label(&self, app: &str) -> Result<String, Error> {
-        let plain = hosts::default_label(app);
+        let plain = host_name::default_label(app);
         let StageChoice::Chosen(stage) = &self.project.stage else { return Ok(plain) };
         // Another stage may reach this cluster under another URL, or through a context that this machine lacks.
         let is_shared = !stage.others.is_empty()
             && (!stage.neighbours()?.is_empty()
                 || matches!(hosts::availability(self.host, &plain)?, Availability::Refused(_)));
-        Ok(if is_shared { hosts::stage_label(app, &stage.name) } else { plain })
+        Ok(if is_shared { host_name::stage_label(app, &stage.name) } else { plain })
     }
 
     /// Of the stages on one cluster that inherit the `hosts` of `app`, the first to be deployed takes them.

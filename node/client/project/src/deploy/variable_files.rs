@@ -6,11 +6,10 @@ use whisp_client::source::variable_files::VariableFiles;
 use super::plan::Planner;
 use crate::{
     EntityKind,
-    app::environment::secrets_in,
     host::Stored,
     manifest::with_keys,
     marker::{MARKER, Marker},
-    project::{Action, Entity, Spec, split_package},
+    project::{Action, Entity, Spec, secrets_in, split_package},
 };
 
 pub(super) fn of_function(entity: &Entity) -> VariableFiles {

@@ -23,7 +23,8 @@ use super::{
 };
 use crate::{
     Change, Deployer, EntityKind, Error, Operation, Project, ProjectFiles, Report,
-    app::{processes, rollout},
+    app::{rollout, stopped_workers},
+    bundle::processes,
     deploy::namespace_problems,
     host::Host,
     manifest::Purpose,
@@ -150,7 +151,7 @@ impl Target for RemoteTarget {
         let report = report?;
 
         for app in apps.iter().filter(|app| report.changes.iter().any(|it| it.name == app.name)) {
-            processes::note_stopped_workers(host, &app.name, &processes::of(&app.annotations));
+            stopped_workers::note(host, &app.name, &processes::of(&app.annotations));
         }
         Ok(report)
     }

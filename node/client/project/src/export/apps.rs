@@ -22,7 +22,8 @@ use whisp_plan::{
 use super::{Exporter, Omission, values::set_build_inputs};
 use crate::{
     EntityKind, Error,
-    app::{completeness::TEMPORARY_DATA, hosts::Hosts, ingress, processes, scale, tags},
+    app::{hosts::Hosts, ingress, scale},
+    bundle::{TEMPORARY_DATA, processes, tags},
     dotenv::check_variable,
     host::{Parameter, Stored},
     manifest::{as_text, escape},

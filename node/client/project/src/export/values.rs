@@ -6,10 +6,10 @@ use whisp_client::build::{self, BUILT_ANNOTATION, PLAN_ANNOTATION};
 
 use super::{Exporter, Omission};
 use crate::{
-    app::environment::secrets_in,
     host::{Parameter, Stored},
     manifest::{escape, is_ambiguous, is_secret},
     marker::{self, MARKER, WSKDEPLOY_MARKER},
+    project::secrets_in,
     yaml::write::Mapping,
 };
 

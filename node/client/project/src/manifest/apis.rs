@@ -5,8 +5,9 @@ use std::path::Path;
 use serde_json::Value;
 use whisp_client::swagger::OWN_URL_VALUES;
 
-use super::{FileUse, Purpose, Reader, keys::ROUTE_KEYS};
+use super::{Purpose, Reader, keys::ROUTE_KEYS};
 use crate::{
+    bundle::FileUse,
     problem::Location,
     project::{Entity, Route, Spec, route_name},
     swagger::METHODS,

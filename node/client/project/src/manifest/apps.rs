@@ -19,17 +19,16 @@ use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
 use whisp_client::commands::reserved;
 use whisp_plan::paths::INDEX;
 
-use super::{FileUse, Purpose, Reader, fields::Fields, keys::APP_KEYS, overrides::Target, variables::as_text};
+use super::{Purpose, Reader, fields::Fields, keys::APP_KEYS, overrides::Target, variables::as_text};
 use crate::{
-    app::{
-        bundle::{AppSource, Bundle},
-        environment::secrets_in,
-        hosts,
+    bundle::{
+        AppSource, Bundle, FileUse,
         settings::{self, Settings},
         tags,
     },
     dotenv::check_variable,
-    project::{Action, App, Entity, Input, Inputs, Spec, in_package},
+    host_name,
+    project::{Action, App, Entity, Input, Inputs, Spec, in_package, secrets_in},
     yaml::{Entry, Node, plain_value},
 };
 
@@ -242,7 +241,7 @@ impl Reader<'_> {
 
     fn hosts(&mut self, node: Option<&Node>) -> Option<Vec<String>> {
         let expected = "a label such as `shop` or a domain such as `shop.example.com`; `hosts: []` gives the app none";
-        let parse = |text: &str| hosts::label_or_domain(text).ok().filter(|_| !plain_value(text).is_boolean());
+        let parse = |text: &str| host_name::label_or_domain(text).ok().filter(|_| !plain_value(text).is_boolean());
         let names = Self::items(Some(node?)).iter().filter_map(|item| self.parsed(Some(item), expected, parse));
         Some(names.collect())
     }

@@ -11,8 +11,9 @@ use whisp_client::{
 use whisp_imports::{FunctionSource, Resolution};
 use whisp_public_api::languages;
 
-use super::{FileUse, Purpose, Reader, fields::Fields, with_keys};
+use super::{Purpose, Reader, fields::Fields, with_keys};
 use crate::{
+    bundle::FileUse,
     project::Action,
     yaml::{Entry, Node},
 };

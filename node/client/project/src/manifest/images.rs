@@ -4,8 +4,11 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use whisp_client::image::{DockerBuild, ImageSource, NO_BUILD_SECRETS, check_argument_name};
 
-use super::{FileUse, Purpose, Reader, fields::Fields, with_keys};
-use crate::yaml::{Entry, Node, plain_value};
+use super::{Purpose, Reader, fields::Fields, with_keys};
+use crate::{
+    bundle::FileUse,
+    yaml::{Entry, Node, plain_value},
+};
 
 /// Each of these says in another way what runs.
 const OTHER_RUNTIMES: [&str; 5] = ["image", "docker", "native", "runtime", "programs"];

@@ -5,7 +5,7 @@ use whisp_client::units;
 
 use super::{Reader, fields::Fields};
 use crate::{
-    app::processes::{ProcessFlags, parse_duration},
+    bundle::processes::{ProcessFlags, parse_duration},
     yaml::{Entry, Node},
 };
 

@@ -1,25 +1,12 @@
 //! Lists the files that a manifest names, so that no site publishes them.
 
-use std::{
-    collections::BTreeMap,
-    env,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, env, path::Path};
 
 use super::{Context, Purpose, Reader};
-use crate::yaml::Node;
-
-/// What a deployment does with a file or folder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FileUse {
-    Configuration,
-    Function,
-    /// A function's `include`, which a site may share.
-    Included,
-    App,
-}
-
-pub(crate) type UsedFiles = Vec<(PathBuf, FileUse)>;
+use crate::{
+    bundle::{FileUse, UsedFiles},
+    yaml::Node,
+};
 
 /// The files of a `manifest` in the directory `root`, as far as they can be told without the command that deploys it.
 pub(crate) fn files_used_by(manifest: &Node, root: &Path) -> UsedFiles {

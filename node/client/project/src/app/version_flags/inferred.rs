@@ -7,7 +7,7 @@ use whisp_client::{Error, build::BUILD_ANNOTATION, image::is_uploaded};
 use whisp_plan::{FileTree, PlanSettings, settings::NO_BUILD};
 
 use super::{VersionFlag, from_members};
-use crate::{app::processes, host::Stored};
+use crate::{bundle::processes, host::Stored};
 
 /// What flags can change.
 #[derive(PartialEq)]

@@ -11,7 +11,7 @@ use whisp_plan::{FileTree, PlanSettings};
 
 use super::{VersionFlag, from_members, inferred};
 use crate::{
-    app::{bundle::AppSource, completeness::TEMPORARY_DATA},
+    bundle::{AppSource, TEMPORARY_DATA},
     host::{Host, Stored},
     marker,
 };

@@ -4,10 +4,7 @@ use clap::{Args, Command, FromArgMatches};
 use whisp_client::{Connection, build};
 
 use super::*;
-use crate::{
-    app::{deploy::Arguments, tests::folder},
-    host::Stored,
-};
+use crate::{app::deploy::Arguments, bundle::tests::folder, host::Stored};
 
 /// Later deployments keep what these set. A forgotten --image-archive is refused.
 const KEPT_BY_THE_APP: &str = "always-on no-always-on close-streams no-close-streams stop-grace task-timeout \

@@ -9,8 +9,9 @@ use whisp_client::{Client, DEFAULT_NAMESPACE, source::variable_files::VariableFi
 
 use crate::{
     Project,
-    app::{hosts::default_label, processes},
+    bundle::processes,
     host,
+    host_name::default_label,
     project::{Entity, Input, Spec},
     stage::StageChoice,
 };

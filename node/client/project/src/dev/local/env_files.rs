@@ -10,10 +10,10 @@ use whisp_client::build::{self, PLAN_ANNOTATION};
 
 use crate::{
     Error, Project, ProjectFiles,
-    app::{environment, upload::lacks_only_variable_file},
+    bundle::upload::lacks_only_variable_file,
     dev::session::LoadedProject,
     dotenv,
-    project::{Entity, Input, Spec},
+    project::{Entity, Input, Spec, secrets_in},
 };
 
 const FILE: &str = ".env";
@@ -65,7 +65,7 @@ fn read(folder: &Path, warnings: &mut Vec<String>) -> Variables {
 }
 
 fn named_secrets(entity: &Entity) -> Vec<&str> {
-    let mut names: Vec<&str> = environment::secrets_in(&entity.annotations).collect();
+    let mut names: Vec<&str> = secrets_in(&entity.annotations).collect();
     names.extend(build::secrets_in(entity.annotations.get(PLAN_ANNOTATION)));
     if let Spec::Trigger(Some(feed)) = &entity.spec {
         names.extend(feed.inputs.values().chain(feed.inherited.values()).filter_map(|input| input["secret"].as_str()));

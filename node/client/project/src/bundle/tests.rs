@@ -7,17 +7,14 @@ use protocol::app::Form;
 use tempfile::TempDir;
 use whisp_client::build::{self, BUILD_ANNOTATION, BuildSupport, PLAN_ANNOTATION};
 
-use super::{
-    bundle::{AppSource, Bundle},
-    settings::Settings,
-};
+use super::{AppSource, Bundle, settings::Settings};
 
 type Files<'a> = &'a [(&'a str, &'a str)];
 
 const ELF: &str = "\x7fELF";
 const PACKAGE: (&str, &str) = ("package.json", r#"{"scripts": {"start": "node a.js"}, "dependencies": {"ms": "2"}}"#);
 
-pub(super) fn folder(files: Files<'_>) -> TempDir {
+pub(crate) fn folder(files: Files<'_>) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     for (name, text) in files {
         let path = folder.path().join(name);

@@ -4,14 +4,14 @@ use protocol::app::Form;
 use serde_json::{Map, Value, json};
 use whisp_public_api::settings::{TAGS, tags::is_label};
 
-use super::bundle::Bundle;
+use super::Bundle;
 
 pub(crate) const ANNOTATION: &str = TAGS.name;
 pub(crate) const EXPECTED: &str = "a tag such as `gpu`, of at most 63 letters, digits and characters of `._-:/=`";
 const HEADING: &str = "Placement (kept by later deployments)";
 
 #[derive(clap::Args)]
-pub(super) struct TagFlags {
+pub(crate) struct TagFlags {
     /// Run only on nodes that have all of these tags; replaces the earlier tags
     #[arg(long = "tag", value_name = "TAG,...", value_delimiter = ',', value_parser = parse, help_heading = HEADING)]
     tags: Vec<String>,

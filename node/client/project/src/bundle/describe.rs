@@ -3,10 +3,10 @@
 use protocol::app::Form;
 use whisp_plan::{BuildStep, LocalBuild, StepOperation, ToolchainNeed, VersionRange};
 
-use super::{bundle::Bundle, processes::duration, upload};
+use super::{Bundle, processes::duration, upload};
 
 /// Such as "a server (`node app.js`, sticky)".
-pub(super) fn app(bundle: &Bundle) -> String {
+pub(crate) fn app(bundle: &Bundle) -> String {
     let app = &bundle.app;
     if !bundle.has_web() {
         return "an app without a server".to_owned();
@@ -33,7 +33,7 @@ pub(super) fn app(bundle: &Bundle) -> String {
 }
 
 /// The lines of a dry run before its files.
-pub(super) fn plan(bundle: &Bundle) -> Vec<String> {
+pub(crate) fn plan(bundle: &Bundle) -> Vec<String> {
     let plan = &bundle.plan;
     let install = match plan.install.inputs.as_slice() {
         [] => "Install".to_owned(),

@@ -28,8 +28,9 @@ use super::{
     is_within, some,
 };
 use crate::{
-    files::{MANIFESTS, read_yaml},
-    manifest::{FileUse, UsedFiles, files_used_by},
+    bundle::{FileUse, UsedFiles},
+    manifest::files_used_by,
+    text_file::{MANIFESTS, read_yaml},
 };
 
 /// Of the files that a function shares with a site, these may be the function's alone.
@@ -205,7 +206,7 @@ impl<'a> Site<'a> {
 }
 
 /// Refuses a zip file that the user has made, if its `served` directory has what a folder would not publish.
-pub(in crate::app) fn check_archive(archive: &FileTree, served: &str) -> Result<(), String> {
+pub(in crate::bundle) fn check_archive(archive: &FileTree, served: &str) -> Result<(), String> {
     let published = PublishedNames::of(&archive.read(IGNORE_FILE).unwrap_or_default());
     let is_withheld = |name: &str| {
         secret_files::is_private(below(served, name), &|limit| archive.head(name, limit))

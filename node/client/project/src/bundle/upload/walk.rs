@@ -18,7 +18,7 @@ use super::{
     git_rules::{self, GitRules},
     is_hidden, is_within,
 };
-use crate::files::{DEPLOYMENT_FILES, MANIFESTS};
+use crate::text_file::{DEPLOYMENT_FILES, MANIFESTS};
 
 pub(super) struct Walk<'a> {
     root: PathBuf,

@@ -1,4 +1,25 @@
 //! Turns a folder, a file or an image into a plan and an archive. It makes no request and compiles nothing.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `settings`, `processes`, `tags` | What the user says about the app |
+//! | `upload`, `workspace` | Which files go into the archive |
+//! | `manifests` | The files that a deployment uses otherwise, which a site withholds |
+//! | `own_image` | Apps from a Dockerfile or an image archive |
+//! | `site_rules` | Checks a site's rules |
+//! | `describe` | Prints a plan |
+
+pub(crate) mod describe;
+mod manifests;
+mod own_image;
+pub(crate) mod processes;
+pub(crate) mod settings;
+mod site_rules;
+pub(crate) mod tags;
+#[cfg(test)]
+pub(crate) mod tests;
+pub(crate) mod upload;
+mod workspace;
 
 use std::path::{Path, PathBuf};
 
@@ -21,16 +42,16 @@ use whisp_plan::{
     shell, sqlite,
 };
 
-use super::{
-    completeness::TEMPORARY_DATA,
-    describe, own_image,
-    processes::{self, ProcessFlags},
+pub(crate) use self::manifests::{FileUse, UsedFiles};
+use self::{
+    processes::ProcessFlags,
     settings::Settings,
-    site_rules,
-    upload::{self, Upload, UploadScope},
+    upload::{Upload, UploadScope},
     workspace::{AppImports, PackedApp},
 };
-use crate::{host::Stored, manifest::UsedFiles};
+
+/// Records that the app's owner accepts losing what it keeps in files. Only clients read it.
+pub(crate) const TEMPORARY_DATA: &str = "whisp-temporary-data";
 
 /// What the user has given.
 #[derive(Clone)]
@@ -120,7 +141,7 @@ impl AppSource {
     }
 
     /// `add_files` may add to the upload of a folder.
-    pub(super) fn bundle_with(
+    pub fn bundle_with(
         &self,
         add_files: &dyn Fn(&BuildPlan, &mut Upload) -> Result<(), String>,
     ) -> Result<Bundle, String> {
@@ -288,7 +309,7 @@ fn is_finished_site(plan: &BuildPlan) -> bool {
 }
 
 /// The path and the first bytes of the program that `command` starts, if it is a file of `tree`.
-pub(super) fn own_program(tree: &FileTree, command: &str) -> Option<(String, Vec<u8>)> {
+pub(crate) fn own_program(tree: &FileTree, command: &str) -> Option<(String, Vec<u8>)> {
     let program = Some(shell::program(command)).filter(|program| program.contains('/'))?;
     Some((normalized(program), tree.head(program, native::HEAD_BYTES)?))
 }
@@ -381,9 +402,9 @@ impl Bundle {
         !self.app.no_web
     }
 
-    /// Fails if a mistake in the Procfile could otherwise take the `stored` app's site down.
-    pub fn check_keeps_web(&self, stored: &Stored) -> Result<(), String> {
-        let had_web = stored.annotation_map().get(ANNOTATION).is_some_and(|app| app["noWeb"] != true);
+    /// Fails if a mistake in the Procfile could otherwise take down the site of the app with the `stored` annotations.
+    pub fn check_keeps_web(&self, stored: &Map<String, Value>) -> Result<(), String> {
+        let had_web = stored.get(ANNOTATION).is_some_and(|app| app["noWeb"] != true);
         if had_web && !self.has_web() && !self.source.settings.no_web {
             return Err(
                 "the Procfile has no line `web: COMMAND`; add one, or stop serving requests with --no-web".to_owned()

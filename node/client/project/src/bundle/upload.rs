@@ -27,7 +27,7 @@ use self::{
     site::{Site, Unpublished},
     walk::Walk,
 };
-use crate::manifest::FileUse;
+use super::FileUse;
 
 /// As many as an archive can have.
 const MAX_LINKED_FILES: usize = 100_000;
@@ -51,7 +51,7 @@ pub(super) struct UploadScope<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct Upload {
+pub(crate) struct Upload {
     root: PathBuf,
     archive: Archive,
     /// The files, directories and links in the archive.

@@ -3,7 +3,7 @@ use std::{fs, os::unix::fs::symlink, process::Command};
 use whisp_plan::paths::file_name;
 
 use super::*;
-use crate::app::tests::folder;
+use crate::bundle::tests::folder;
 
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 

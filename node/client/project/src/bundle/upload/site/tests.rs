@@ -1,5 +1,5 @@
 use super::*;
-use crate::app::{tests::folder, upload::select};
+use crate::bundle::{tests::folder, upload::select};
 
 const DEPLOYMENT: &str = "packages:\n  shop:\n    inputs:\n      password: word\n";
 const FUNCTION: (&str, &str) =
