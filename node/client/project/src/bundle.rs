@@ -42,7 +42,7 @@ use whisp_plan::{
     shell, sqlite,
 };
 
-pub(crate) use self::manifests::{FileUse, UsedFiles};
+pub(crate) use self::manifests::{FileUse, ManifestReader, UsedFiles};
 use self::{
     processes::ProcessFlags,
     settings::Settings,
@@ -71,6 +71,7 @@ pub(crate) struct AppSource {
     pub values: Vec<String>,
     /// What the same deployment reads for other purposes.
     pub used_files: UsedFiles,
+    pub manifests: ManifestReader,
 }
 
 #[derive(Clone)]
@@ -112,12 +113,18 @@ pub(crate) struct Bundle {
 }
 
 /// Whether `directory` holds an app that needs no settings, or else why not.
-pub(crate) fn recognize(directory: &Path) -> Result<(), PlanRefusal> {
-    AppSource::new(directory, &Settings::default(), Vec::new(), Vec::new()).draft().map(drop)
+pub(crate) fn recognize(directory: &Path, manifests: ManifestReader) -> Result<(), PlanRefusal> {
+    AppSource::new(directory, &Settings::default(), Vec::new(), Vec::new(), manifests).draft().map(drop)
 }
 
 impl AppSource {
-    pub fn new(path: &Path, settings: &Settings, build_secrets: Vec<String>, values: Vec<String>) -> Self {
+    pub fn new(
+        path: &Path,
+        settings: &Settings,
+        build_secrets: Vec<String>,
+        values: Vec<String>,
+        manifests: ManifestReader,
+    ) -> Self {
         Self {
             path: path.to_owned(),
             image: settings.image.clone(),
@@ -128,6 +135,7 @@ impl AppSource {
             previous_processes: AppProcesses::default(),
             values,
             used_files: Vec::new(),
+            manifests,
         }
     }
 
@@ -216,7 +224,9 @@ impl AppSource {
         let folder = FileTree::folder(&self.path);
         whisp_plan::plan_app(&folder, &self.settings).or_else(|refusal| {
             // The cause may be a file that is not uploaded.
-            let Ok(upload) = upload::select(&self.path, &UploadScope::default()) else { return Err(refusal) };
+            let Ok(upload) = upload::select(&self.path, &UploadScope::default(), self.manifests) else {
+                return Err(refusal);
+            };
             let has_ignored_site = upload.ignored.iter().any(|name| folder.has(&join(name, INDEX)));
             let plan = whisp_plan::plan_app(&upload.tree(), &self.settings).ok();
             plan.filter(|plan| !(has_ignored_site && is_finished_site(plan))).ok_or(refusal)
@@ -234,6 +244,7 @@ impl AppSource {
         upload::select(
             &self.path,
             &UploadScope { needed, excluded, served, is_only_served, is_built, values: &values, used_files },
+            self.manifests,
         )
     }
 
@@ -299,7 +310,7 @@ impl AppSource {
         bundle.find_omissions(&tree, &is_excluded);
         bundle.warnings.extend(site_rules::check(&tree, &tree, &bundle.plan, is_excluded)?);
         bundle.login = site_rules::login_in_archive(&bundle.app, &tree);
-        bundle.plan.static_files().map_or(Ok(()), |site| upload::check_archive(&tree, &site.dir))?;
+        bundle.plan.static_files().map_or(Ok(()), |site| upload::check_archive(&tree, &site.dir, self.manifests))?;
         Ok(bundle)
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     Error, Problem, Project,
     bundle::{self, FileUse},
     init::project_name,
-    manifest::{self, Context, FORMATS, Param, Purpose, Reading},
+    manifest::{self, Context, FORMATS, MANIFEST_READER, Param, Purpose, Reading},
     problem::{Location, one_line},
     text_file::{DEPLOYMENT_FILES, MANIFESTS, read_text, read_yaml},
     yaml::{self, Node},
@@ -103,7 +103,7 @@ impl ProjectFiles {
         if self.manifest.is_some() || has_other_format {
             return Err(missing);
         }
-        match bundle::recognize(&directory) {
+        match bundle::recognize(&directory, MANIFEST_READER) {
             Ok(()) => Ok((Self { is_app: true, ..self.clone() }, directory)),
             Err(refusal) if refusal.kind == RefusalKind::NoApp => Err(missing),
             Err(refusal) => Err(Error::Failed(one_line(&format!(
@@ -258,7 +258,9 @@ impl ProjectFiles {
                 (_, Some(above)) => {
                     format!("for the project above it, add --project {}", shell::quote(&above.to_string_lossy()))
                 }
-                _ if absolute(&self.in_project(".")).is_ok_and(|folder| bundle::recognize(&folder).is_ok()) => {
+                _ if absolute(&self.in_project("."))
+                    .is_ok_and(|folder| bundle::recognize(&folder, MANIFEST_READER).is_ok()) =>
+                {
                     "`whisp app deploy NAME FOLDER` deploys it as an app, and `whisp init` creates a project".to_owned()
                 }
                 _ => "create a project with `whisp init`, or name one with --project DIR".to_owned(),

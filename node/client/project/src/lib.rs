@@ -1,7 +1,6 @@
 //! Projects: a manifest in wskdeploy's format, and the commands that work on one.
 //!
-//! A module uses only those above it in this table, and a test checks that. The exception is `bundle`: reading a manifest
-//! bundles its apps, and bundling a site reads the manifests around it, to withhold their files.
+//! A module uses only those above it in this table, and a test checks that.
 //!
 //! | Module | Job |
 //! | --- | --- |

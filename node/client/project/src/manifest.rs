@@ -51,11 +51,11 @@ use serde_json::Value;
 
 pub(crate) use self::{
     apps::with_keys,
-    formats::{FORMATS, is_project_file},
+    formats::FORMATS,
     inputs::is_ambiguous,
     overrides::Param,
     protection::is_secret,
-    used_files::files_used_by,
+    used_files::MANIFEST_READER,
     variables::{as_text, escape},
 };
 use self::{

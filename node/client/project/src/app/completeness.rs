@@ -59,7 +59,10 @@ mod tests {
     use whisp_client::image::Image;
 
     use super::*;
-    use crate::bundle::{AppSource, settings::Settings, tests::folder};
+    use crate::{
+        bundle::{AppSource, settings::Settings, tests::folder},
+        manifest::MANIFEST_READER,
+    };
 
     fn refusal(bundle: &Bundle, variables: &[&str]) -> String {
         let variables = &variables.iter().map(|name| ((*name).to_owned(), None)).collect();
@@ -70,7 +73,7 @@ mod tests {
     fn an_image_is_judged_by_its_own_sources_and_volumes() {
         let code = "import sqlite3\nsqlite3.connect('a.db').execute('insert into a values (1)')";
         let folder = folder(&[("app.py", code), ("Dockerfile", "FROM a"), ("Procfile", "release: a"), ("a.tar", "")]);
-        let source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new());
+        let source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new(), MANIFEST_READER);
         let build = whisp_client::image::DockerBuild::new(folder.path(), None, None, [].into()).unwrap();
         let built = source.clone().with_own_image(Some(ImageSource::Dockerfile(build.into()))).bundle().unwrap();
         let said = refusal(&built, &[]);
@@ -91,7 +94,9 @@ mod tests {
             [(".gitignore", &[][..], true), (".gitignore", &["MODE"], false), (".whispignore", &[], false)]
         {
             let folder = folder(&[configuration, ("lib/w.ts", "env.MODE"), (ignore_file, "wrangler.toml")]);
-            let bundle = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new()).bundle().unwrap();
+            let bundle = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new(), MANIFEST_READER)
+                .bundle()
+                .unwrap();
             assert_eq!(refusal(&bundle, variables).contains("the app reads MODE"), is_refused, "{ignore_file}");
         }
     }

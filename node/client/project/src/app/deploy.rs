@@ -42,6 +42,7 @@ use crate::{
     bundle::{AppSource, Bundle, FileUse, describe, processes, settings::Settings, tags::TagFlags},
     host::{Host, Lookup, Parameter, Stored},
     host_name,
+    manifest::MANIFEST_READER,
     problem::one_line,
     project::{DEFAULT_PACKAGE, secrets_in, split_package},
     rolled_back,
@@ -372,7 +373,8 @@ impl Arguments {
         if is_from_registry && own_image.is_some() {
             return Err(failed("--image names an image in a registry; leave it out to upload your own".to_owned()));
         }
-        let source = AppSource::new(self.path(), &self.settings, build_secrets, values).with_own_image(own_image);
+        let source = AppSource::new(self.path(), &self.settings, build_secrets, values, MANIFEST_READER)
+            .with_own_image(own_image);
         let previous_processes = stored.map(|stored| processes::of(&stored.annotation_map())).unwrap_or_default();
         let used_files = self.environment.env_file.iter().map(|path| (path.clone(), FileUse::Configuration)).collect();
         Ok(AppSource { previous_processes, used_files, ..source })

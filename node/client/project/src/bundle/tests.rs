@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use whisp_client::build::{self, BUILD_ANNOTATION, BuildSupport, PLAN_ANNOTATION};
 
 use super::{AppSource, Bundle, settings::Settings};
+use crate::manifest::MANIFEST_READER;
 
 type Files<'a> = &'a [(&'a str, &'a str)];
 
@@ -27,7 +28,7 @@ pub(crate) fn folder(files: Files<'_>) -> TempDir {
 fn bundle_at(path: &Path, flags: &[&str]) -> Result<Bundle, String> {
     let command = Settings::augment_args(Command::new("deploy").no_binary_name(true));
     let settings = Settings::from_arg_matches(&command.try_get_matches_from(flags).unwrap()).unwrap();
-    AppSource::new(path, &settings, Vec::new(), Vec::new()).bundle()
+    AppSource::new(path, &settings, Vec::new(), Vec::new(), MANIFEST_READER).bundle()
 }
 
 fn bundled(files: Files<'_>, flags: &[&str]) -> Result<Bundle, String> {
@@ -200,7 +201,9 @@ fn an_app_that_uses_postgresql_neither_loses_data_nor_is_sticky() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("server.js"), code).unwrap();
         std::fs::write(folder.path().join(file), text).unwrap();
-        let bundle = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new()).bundle().unwrap();
+        let bundle = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new(), MANIFEST_READER)
+            .bundle()
+            .unwrap();
         let bundle = bundle.with_variables(&[("DATABASE_URL".to_owned(), Some(url.to_owned()))].into());
         let warns = bundle.warnings.concat().contains("DATA WILL BE LOST");
         assert_eq!((warns, bundle.app.sticky), (loses_data, loses_data), "{code} {text} {url}");
@@ -215,7 +218,7 @@ fn an_app_with_a_scheduler_stays_on_until_its_owner_declines() {
     for (on, off, is_on) in
         [(false, false, true), (false, true, false), (false, false, false), (true, false, true), (false, false, true)]
     {
-        let mut source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new());
+        let mut source = AppSource::new(folder.path(), &Settings::default(), Vec::new(), Vec::new(), MANIFEST_READER);
         (source.process_flags.always_on, source.process_flags.no_always_on) = (on, off);
         source.previous_processes = previous;
         let bundle = source.bundle().unwrap();

@@ -27,7 +27,7 @@ use self::{
     site::{Site, Unpublished},
     walk::Walk,
 };
-use super::FileUse;
+use super::{FileUse, ManifestReader};
 
 /// As many as an archive can have.
 const MAX_LINKED_FILES: usize = 100_000;
@@ -65,7 +65,7 @@ pub(crate) struct Upload {
     pub server_source: Vec<String>,
 }
 
-pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, String> {
+pub(super) fn select(folder: &Path, scope: &UploadScope<'_>, manifests: ManifestReader) -> Result<Upload, String> {
     let root = folder.canonicalize().map_err(|error| Error::unreadable(folder, &error).to_string())?;
     let (mut walk, mut archive) = (Walk::new(&root, scope)?, Archive::default());
     let added = archive
@@ -74,7 +74,7 @@ pub(super) fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, S
 
     let Walk { entries, files, confirmed, secrets, ignored, untracked, unusable, .. } = walk;
     let mut upload = Upload { root, archive, entries, files, ignored, ..Upload::default() };
-    let site = Site::new(&upload, scope, &confirmed);
+    let site = Site::new(&upload, scope, &confirmed, manifests);
     let Unpublished { sensitive, server, deployment } =
         site.map(|site| site.unpublished(&secrets)).transpose()?.unwrap_or_default();
     upload.remove(|name| sensitive.contains(name) || server.contains(name) || deployment.contains(name));

@@ -19,7 +19,7 @@ use whisp_client::build::{BUILD_ANNOTATION, NOTHING_TO_BUILD, PLAN_ANNOTATION};
 use whisp_client::commands::reserved;
 use whisp_plan::paths::INDEX;
 
-use super::{Purpose, Reader, fields::Fields, keys::APP_KEYS, overrides::Target, variables::as_text};
+use super::{MANIFEST_READER, Purpose, Reader, fields::Fields, keys::APP_KEYS, overrides::Target, variables::as_text};
 use crate::{
     bundle::{
         AppSource, Bundle, FileUse,
@@ -91,7 +91,8 @@ impl Reader<'_> {
             let has_limits = !action.limits.is_empty() || annotations.contains_key(MIN_WARM);
             let values = parameters.values().map(|input| as_text(input.value.clone())).collect();
             let used_files = self.context.used_files.clone();
-            let given = AppSource { used_files, ..AppSource::new(&source, &settings, build_secrets, values) };
+            let given =
+                AppSource { used_files, ..AppSource::new(&source, &settings, build_secrets, values, MANIFEST_READER) };
             let prepared = given.with_own_image(action.own_image.clone()).bundle();
             let known = parameters.iter().map(|(name, input)| (name.clone(), Some(as_text(input.value.clone()))));
             let variables: BTreeMap<_, _> =

@@ -48,7 +48,7 @@ impl Format {
 
 /// Whether `document` is a manifest or a deployment file. The keys at the top do not tell, because lockfiles and a site's
 /// data have `packages`, `apps` or `project` too.
-pub(crate) fn is_project_file(document: &Node) -> bool {
+pub(super) fn is_project_file(document: &Node) -> bool {
     const SECTIONS: [&str; 8] = ["inputs", "annotations", "actions", "sequences", "triggers", "rules", "apis", "apps"];
     const APP_SETTINGS: [&str; 7] = ["source", "static", "command", "env", "secrets", "access", "annotations"];
     let is_package = |entry: &Entry| {

@@ -2,14 +2,16 @@
 
 use std::{collections::BTreeMap, env, path::Path};
 
-use super::{Context, Purpose, Reader};
+use super::{Context, Purpose, Reader, formats::is_project_file};
 use crate::{
-    bundle::{FileUse, UsedFiles},
+    bundle::{FileUse, ManifestReader, UsedFiles},
     yaml::Node,
 };
 
+pub(crate) const MANIFEST_READER: ManifestReader = ManifestReader { is_project_file, files_used_by };
+
 /// The files of a `manifest` in the directory `root`, as far as they can be told without the command that deploys it.
-pub(crate) fn files_used_by(manifest: &Node, root: &Path) -> UsedFiles {
+fn files_used_by(manifest: &Node, root: &Path) -> UsedFiles {
     let environment = |name: &str| env::var(name).ok();
     let context = Context {
         root,

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use whisp_plan::secret_files;
 
-use crate::{manifest, yaml};
+use crate::{bundle::ManifestReader, yaml};
 
 /// A larger file is not examined.
 pub(super) const MAX_BYTES: u64 = 1 << 20;
@@ -22,14 +22,18 @@ pub(super) enum PrivateContent {
 }
 
 /// What the file `name` holds that visitors must not get. `read` returns its text.
-pub(super) fn examine(name: &str, read: impl FnOnce() -> Option<String>) -> Option<PrivateContent> {
+pub(super) fn examine(
+    name: &str,
+    read: impl FnOnce() -> Option<String>,
+    manifests: ManifestReader,
+) -> Option<PrivateContent> {
     if secret_files::is_page(name) {
         return None;
     }
     let text = read()?;
     if PROJECT_KEY.is_match(&text) {
         match yaml::parse(name, &text) {
-            Ok(document) if manifest::is_project_file(&document) => return Some(PrivateContent::Project(document)),
+            Ok(document) if (manifests.is_project_file)(&document) => return Some(PrivateContent::Project(document)),
             // A syntax error does not make the values less secret.
             Err(_) if PROJECT_WITH_VALUES.is_match(&text) => return Some(PrivateContent::Credentials),
             _ => {}

@@ -8,7 +8,7 @@ mod tests;
 use std::{
     collections::{BTreeSet, HashMap},
     io::Cursor,
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use whisp_client::{
@@ -28,9 +28,9 @@ use super::{
     is_within, some,
 };
 use crate::{
-    bundle::{FileUse, UsedFiles},
-    manifest::files_used_by,
+    bundle::{FileUse, ManifestReader, UsedFiles},
     text_file::{MANIFESTS, read_yaml},
+    yaml::Node,
 };
 
 /// Of the files that a function shares with a site, these may be the function's alone.
@@ -51,6 +51,7 @@ pub(super) struct Site<'a> {
     confirmed: &'a BTreeSet<String>,
     /// The real path of the served directory.
     directory: PathBuf,
+    manifests: ManifestReader,
 }
 
 /// The names of the files that a site leaves out.
@@ -75,9 +76,14 @@ enum Owner {
 
 impl<'a> Site<'a> {
     /// `None` if nothing is served.
-    pub fn new(upload: &'a Upload, scope: &'a UploadScope<'a>, confirmed: &'a BTreeSet<String>) -> Option<Self> {
+    pub fn new(
+        upload: &'a Upload,
+        scope: &'a UploadScope<'a>,
+        confirmed: &'a BTreeSet<String>,
+        manifests: ManifestReader,
+    ) -> Option<Self> {
         let directory = upload.root.join(scope.served?).canonicalize().ok()?;
-        Some(Self { upload, scope, confirmed, directory })
+        Some(Self { upload, scope, confirmed, directory, manifests })
     }
 
     /// The filter has already withheld the `secrets`.
@@ -90,8 +96,10 @@ impl<'a> Site<'a> {
         // A manifest with a key in it still says which files are functions.
         for path in secrets.iter().map(|name| self.upload.root.join(name)).filter(|path| path.is_file()) {
             let read = || text::read_to_search(&path, content::MAX_BYTES).ok();
-            if let Some(PrivateContent::Project(manifest)) = content::examine(&path.to_string_lossy(), read) {
-                used.extend(path.parent().into_iter().flat_map(|directory| files_used_by(&manifest, directory)));
+            if let Some(PrivateContent::Project(manifest)) =
+                content::examine(&path.to_string_lossy(), read, self.manifests)
+            {
+                used.extend(self.used_by(&manifest, &path));
             }
         }
         for name in self.candidates() {
@@ -105,9 +113,9 @@ impl<'a> Site<'a> {
                     && (secret_files::is_private(served_name, &head)
                         || packed::holds_private(name, || filter::open(&path)))
             };
-            match content::examine(name, read) {
+            match content::examine(name, read, self.manifests) {
                 Some(PrivateContent::Project(manifest)) => {
-                    used.extend(path.parent().into_iter().flat_map(|directory| files_used_by(&manifest, directory)));
+                    used.extend(self.used_by(&manifest, &path));
                     withheld.insert(name.clone());
                 }
                 None if !is_private() => {}
@@ -144,6 +152,11 @@ impl<'a> Site<'a> {
         self.upload.files.keys().filter(|name| self.scope.serves(name) && !self.confirmed.contains(*name))
     }
 
+    /// What the `manifest` at `path` names.
+    fn used_by(&self, manifest: &Node, path: &Path) -> UsedFiles {
+        path.parent().map(|directory| (self.manifests.files_used_by)(manifest, directory)).unwrap_or_default()
+    }
+
     /// What this command reads, and what `whisp deploy` would read in the site's directory or above it.
     fn used_from_outside(&self) -> UsedFiles {
         let mut used = self.scope.used_files.to_vec();
@@ -151,7 +164,7 @@ impl<'a> Site<'a> {
         for directory in self.directory.ancestors() {
             let paths = MANIFESTS.iter().map(|name| directory.join(name)).filter(|path| path.is_file());
             let manifests = paths.filter_map(|path| read_yaml(&path).ok());
-            used.extend(manifests.flat_map(|manifest| files_used_by(&manifest, directory)));
+            used.extend(manifests.flat_map(|manifest| (self.manifests.files_used_by)(&manifest, directory)));
         }
         used
     }
@@ -206,12 +219,16 @@ impl<'a> Site<'a> {
 }
 
 /// Refuses a zip file that the user has made, if its `served` directory has what a folder would not publish.
-pub(in crate::bundle) fn check_archive(archive: &FileTree, served: &str) -> Result<(), String> {
+pub(in crate::bundle) fn check_archive(
+    archive: &FileTree,
+    served: &str,
+    manifests: ManifestReader,
+) -> Result<(), String> {
     let published = PublishedNames::of(&archive.read(IGNORE_FILE).unwrap_or_default());
     let is_withheld = |name: &str| {
         secret_files::is_private(below(served, name), &|limit| archive.head(name, limit))
             || packed::holds_private(name, || archive.head(name, MAX_PACKED_BYTES).map(Cursor::new))
-            || content::examine(name, || archive.read(name)).is_some()
+            || content::examine(name, || archive.read(name), manifests).is_some()
     };
     let is_exposed = |name: &str| is_within(name, served) && !published.contains(name) && is_withheld(name);
     let names = archive.find(MAX_ARCHIVE_DEPTH, &[], is_exposed);

@@ -3,7 +3,11 @@ use std::{fs, os::unix::fs::symlink, process::Command};
 use whisp_plan::paths::file_name;
 
 use super::*;
-use crate::bundle::tests::folder;
+use crate::{bundle::tests::folder, manifest::MANIFEST_READER};
+
+fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, String> {
+    super::select(folder, scope, MANIFEST_READER)
+}
 
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 

@@ -1,9 +1,16 @@
 use super::*;
-use crate::bundle::{tests::folder, upload::select};
+use crate::{
+    bundle::{tests::folder, upload},
+    manifest::MANIFEST_READER,
+};
 
 const DEPLOYMENT: &str = "packages:\n  shop:\n    inputs:\n      password: word\n";
 const FUNCTION: (&str, &str) =
     ("manifest.yaml", "packages: {p: {actions: {a: {function: api, include: [[lib], [index.html]]}}}}");
+
+fn select(folder: &Path, scope: &UploadScope<'_>) -> Result<Upload, String> {
+    upload::select(folder, scope, MANIFEST_READER)
+}
 
 fn uploaded(files: &[(&str, &str)], scope: &UploadScope<'_>) -> String {
     let upload = select(folder(files).path(), scope).unwrap();
@@ -171,8 +178,8 @@ fn dumps_are_not_published_but_a_server_or_a_build_gets_them() {
 fn a_zip_file_with_such_files_is_refused() {
     let files = [("a/live.yaml", DEPLOYMENT), ("a/b.sql", ""), ("a/c.sql", ""), (IGNORE_FILE, "!c.sql"), ("b/a", "")];
     let archive = FileTree::memory(files);
-    assert!(check_archive(&archive, "a").unwrap_err().contains("in a/b.sql, a/live.yaml;"));
-    assert_eq!(check_archive(&archive, "b"), Ok(()));
+    assert!(check_archive(&archive, "a", MANIFEST_READER).unwrap_err().contains("in a/b.sql, a/live.yaml;"));
+    assert_eq!(check_archive(&archive, "b", MANIFEST_READER), Ok(()));
     let server = FileTree::memory([("www/app.py", "serve()")]);
-    assert!(check_archive(&server, "www").unwrap_err().contains("in www/app.py;"));
+    assert!(check_archive(&server, "www", MANIFEST_READER).unwrap_err().contains("in www/app.py;"));
 }
