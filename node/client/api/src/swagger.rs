@@ -96,7 +96,7 @@ fn keep_values(node: &mut Node) {
 
 /// Whether `node` is the response or the property called `default`, rather than a default value.
 fn describes_itself(node: &Node) -> bool {
-    matches!(&node.content, Content::Map(entries) if entries.iter().any(|it| it.key == "description" || it.key == "type"))
+    node.member("description").or(node.member("type")).is_some()
 }
 
 fn member<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {

@@ -58,6 +58,16 @@ impl Node {
         }
     }
 
+    /// The entries of a mapping. Any other node has none.
+    pub fn entries(&self) -> &[Entry] {
+        if let Content::Map(entries) = &self.content { entries } else { &[] }
+    }
+
+    /// The value of `key`, if this is a mapping that has it.
+    pub fn member(&self, key: &str) -> Option<&Self> {
+        self.entries().iter().find(|entry| entry.key == key).map(|entry| &entry.value)
+    }
+
     pub fn is_null(&self) -> bool {
         matches!(&self.content, Content::Plain(text) if plain_value(text).is_null())
     }

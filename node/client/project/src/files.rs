@@ -313,13 +313,8 @@ pub(crate) fn is_in_project(folder: &Path, name: &str) -> bool {
     let Ok(folder) = folder.canonicalize() else { return false };
     let manifests = folder.ancestors().flat_map(|directory| MANIFESTS.map(|file| directory.join(file)));
     manifests.filter_map(|path| read_yaml(&path).ok()).any(|manifest| {
-        member(&manifest, "project").and_then(|project| member(project, "name")).and_then(Node::text) == Some(name)
+        manifest.member("project").and_then(|project| project.member("name")).and_then(Node::text) == Some(name)
     })
-}
-
-fn member<'n>(mapping: &'n Node, key: &str) -> Option<&'n Node> {
-    let yaml::Content::Map(entries) = &mapping.content else { return None };
-    entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
 }
 
 /// Reads JSON or YAML without expanding variables. Problems call the file `name`.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::{
     text_file::{MANIFESTS, read_yaml},
-    yaml::{Content, Entry, Node},
+    yaml::{Entry, Node},
 };
 
 /// Call it for a new app without `--access`.
@@ -17,11 +17,11 @@ pub(super) fn check(folder: &Path) -> Result<(), String> {
         let Ok(manifest) = read_yaml(&directory.join(name)) else { continue };
         let (declared, staged) = (apps(&manifest, "stages"), apps(&manifest, ""));
         let has_source = |app: &Entry| {
-            let source = member(app, "source").and_then(Node::text).unwrap_or(".");
+            let source = app.value.member("source").and_then(Node::text).unwrap_or(".");
             directory.join(source).canonicalize().is_ok_and(|source| source == folder)
         };
         let is_this = |app: &&Entry| declared.iter().any(|it| it.key == app.key && has_source(it));
-        let mut accesses = staged.into_iter().filter(is_this).filter_map(|app| member(app, "access"));
+        let mut accesses = staged.into_iter().filter(is_this).filter_map(|app| app.value.member("access"));
         if let Some(access) = accesses.find(|access| access.text().is_some_and(|text| text != "public")) {
             return Err(format!(
                 "{} restricts the access to this app, and this command does not read the manifest; run `whisp deploy`, or \
@@ -36,21 +36,10 @@ pub(super) fn check(folder: &Path) -> Result<(), String> {
 /// The entries of every `apps` in `node`, except below the key `skipped`.
 fn apps<'n>(node: &'n Node, skipped: &str) -> Vec<&'n Entry> {
     let below = |entry: &'n Entry| match entry.key.as_str() {
-        "apps" => entries(&entry.value).iter().collect(),
+        "apps" => entry.value.entries().iter().collect(),
         _ => apps(&entry.value, skipped),
     };
-    entries(node).iter().filter(|entry| entry.key != skipped).flat_map(below).collect()
-}
-
-fn member<'n>(app: &'n Entry, key: &str) -> Option<&'n Node> {
-    entries(&app.value).iter().find(|entry| entry.key == key).map(|entry| &entry.value)
-}
-
-fn entries(node: &Node) -> &[Entry] {
-    match &node.content {
-        Content::Map(entries) => entries,
-        _ => &[],
-    }
+    node.entries().iter().filter(|entry| entry.key != skipped).flat_map(below).collect()
 }
 
 #[cfg(test)]

@@ -17,10 +17,10 @@ pub(crate) static FORMATS: [Format; 2] = [
         platform: "Adobe App Builder",
         next_step: "copy the `packages` under its `runtimeManifest` to the top of a manifest.yaml",
         matches: |top| {
-            let owner = member(top, "application").unwrap_or(top);
-            member(owner, "runtimeManifest").is_some()
-                || member(top, "packages").or(member(top, "project")).is_none()
-                    && (member(top, "extensions").is_some() || top.at.file.ends_with("app.config.yaml"))
+            let owner = top.member("application").unwrap_or(top);
+            owner.member("runtimeManifest").is_some()
+                || top.member("packages").or(top.member("project")).is_none()
+                    && (top.member("extensions").is_some() || top.at.file.ends_with("app.config.yaml"))
         },
     },
     Format {
@@ -28,8 +28,8 @@ pub(crate) static FORMATS: [Format; 2] = [
         platform: "DigitalOcean Functions",
         next_step: "write a manifest.yaml in which `packages` and their `actions` are mappings by name, and each action \
                     has a `function`",
-        matches: |top| match member(top, "packages").map(|packages| &packages.content) {
-            Some(Content::List(packages)) => packages.iter().any(|package| member(package, "name").is_some()),
+        matches: |top| match top.member("packages").map(|packages| &packages.content) {
+            Some(Content::List(packages)) => packages.iter().any(|package| package.member("name").is_some()),
             _ => false,
         },
     },
@@ -53,27 +53,18 @@ pub(super) fn is_project_file(document: &Node) -> bool {
     const APP_SETTINGS: [&str; 7] = ["source", "static", "command", "env", "secrets", "access", "annotations"];
     let is_package = |entry: &Entry| {
         SECTIONS.iter().any(|key| !section(&entry.value, key).is_empty())
-            || section(&entry.value, "dependencies").iter().any(|it| member(&it.value, "inputs").is_some())
+            || section(&entry.value, "dependencies").iter().any(|it| it.value.member("inputs").is_some())
     };
     let is_app = |entry: &Entry| {
-        APP_SETTINGS.iter().any(|key| member(&entry.value, key).is_some())
-            && entries(&entry.value).iter().all(|setting| APP_KEYS.contains(&setting.key.as_str()))
+        APP_SETTINGS.iter().any(|key| entry.value.member(key).is_some())
+            && entry.value.entries().iter().all(|setting| APP_KEYS.contains(&setting.key.as_str()))
     };
     let declares =
         |node: &Node| section(node, "packages").iter().any(is_package) || section(node, "apps").iter().any(is_app);
     declares(document)
-        || member(document, "project")
-            .is_some_and(|project| declares(project) || !section(project, "inputs").is_empty())
+        || document.member("project").is_some_and(|project| declares(project) || !section(project, "inputs").is_empty())
 }
 
 fn section<'n>(node: &'n Node, key: &str) -> &'n [Entry] {
-    member(node, key).map(entries).unwrap_or_default()
-}
-
-fn member<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
-    entries(node).iter().find(|entry| entry.key == key).map(|entry| &entry.value)
-}
-
-fn entries(node: &Node) -> &[Entry] {
-    if let Content::Map(entries) = &node.content { entries } else { &[] }
+    node.member(key).map(Node::entries).unwrap_or_default()
 }

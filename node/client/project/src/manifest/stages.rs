@@ -12,7 +12,7 @@ use crate::{
     problem::{Location, suggestion},
     project::{DEFAULT_PACKAGE, in_package},
     stage::{OtherStage, Stage, StageChoice},
-    yaml::{Content, Entry, Node},
+    yaml::{Entry, Node},
 };
 
 type Declared<'n> = (&'n Entry, Fields<'n>);
@@ -123,16 +123,11 @@ impl Reader<'_> {
 
 /// The apps whose `hosts` a stage sets. It reports nothing, because a stage's values are checked when it is chosen.
 fn renamed_apps(stage: &Fields<'_>) -> BTreeSet<String> {
-    fn entries(node: Option<&Node>) -> &[Entry] {
-        if let Some(Node { content: Content::Map(entries), .. }) = node { entries } else { &[] }
-    }
-    fn member<'n>(entry: &'n Entry, key: &str) -> Option<&'n Node> {
-        entries(Some(&entry.value)).iter().find(|member| member.key == key).map(|member| &member.value)
-    }
-    let packages = entries(stage.get("packages")).iter().map(|package| (package.key.as_str(), member(package, "apps")));
+    let packages = stage.get("packages").into_iter().flat_map(Node::entries);
+    let packages = packages.map(|package| (package.key.as_str(), package.value.member("apps")));
     let mut names = BTreeSet::new();
     for (package, apps) in packages.chain([(DEFAULT_PACKAGE, stage.get("apps"))]) {
-        let renamed = entries(apps).iter().filter(|app| member(app, "hosts").is_some());
+        let renamed = apps.into_iter().flat_map(Node::entries).filter(|app| app.value.member("hosts").is_some());
         names.extend(renamed.map(|app| in_package(package, &app.key)));
     }
     names
