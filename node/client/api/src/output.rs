@@ -19,6 +19,11 @@ pub(crate) use self::json::escape_controls;
 pub use self::json::{Layout, pretty, pretty_with};
 use crate::{Error, contexts::hints};
 
+/// `1 input`, `2 inputs`.
+pub fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
+}
+
 /// Prints `text` and a newline on stdout, as it is.
 ///
 /// # Errors

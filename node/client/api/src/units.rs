@@ -14,6 +14,12 @@ pub fn megabytes(text: &str) -> Result<u32, String> {
     count(text, size_bytes, 1 << 20, "megabytes")
 }
 
+/// Parses `10` or `10%`.
+pub fn percentage(text: &str) -> Result<u8, &'static str> {
+    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
+}
+
 fn duration_ms(text: &str) -> Result<u128, UnitError> {
     text.parse().map(|HumanDuration(duration)| duration.as_millis())
 }

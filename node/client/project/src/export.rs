@@ -87,8 +87,7 @@ pub(crate) fn run(ExportArguments { directory, omit, connection }: ExportArgumen
             "namespace": namespace, "directory": directory, "exported": counts, "variables": variables, "warnings": warnings,
         }))?);
     }
-    let counts: Vec<String> =
-        counts.iter().map(|(kind, count)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" })).collect();
+    let counts: Vec<String> = counts.iter().map(|(kind, count)| output::counted(*count, &kind.to_string())).collect();
     let counts = if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") };
     output::ok(one_line(&format!("exported {counts} from namespace {} to {}", host.namespace, directory.display())))?;
     Ok(output::line("The files can hold secrets. Replace those with variables before you commit the project.")?)

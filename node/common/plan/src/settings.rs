@@ -173,7 +173,7 @@ impl PlanSettings {
 
     /// The `nodejs` of `nodejs:20`.
     pub fn family(&self) -> Option<&str> {
-        self.kind.as_deref()?.split(':').next()
+        self.kind.as_deref().map(family)
     }
 
     /// The `20` of `nodejs:20`. `nodejs:default` has none.
@@ -232,4 +232,9 @@ pub fn build_command(annotations: &Parameters) -> Result<Option<String>, PlanRef
 
 fn is_command(text: &str) -> bool {
     !text.trim().is_empty() && text.len() <= MAX_COMMAND_BYTES && !text.contains('\0')
+}
+
+/// The `nodejs` of the kind `nodejs:20`.
+pub fn family(kind: &str) -> &str {
+    kind.split_once(':').map_or(kind, |(family, _)| family)
 }

@@ -39,7 +39,7 @@ pub enum Command {
         #[arg(long, value_name = "KEY")]
         del_annotation: Vec<String>,
         /// Send only this percentage of invocations to the new version, until `whisp action canary promote`
-        #[arg(long, value_name = "PERCENT", value_parser = canary::parse_weight, allow_negative_numbers = true)]
+        #[arg(long, value_name = "PERCENT", value_parser = crate::units::percentage, allow_negative_numbers = true)]
         canary: Option<u8>,
     },
     /// Run an action

@@ -141,7 +141,7 @@ impl Selection {
         if self.connection.json {
             output::json(&PurgedDeadLetters { purged })?;
         } else if self.all {
-            output::ok(format!("purged {purged} dead letter{}", if purged == 1 { "" } else { "s" }))?;
+            output::ok(format!("purged {}", output::counted(purged, "dead letter")))?;
         }
         ended.and(outcome)
     }

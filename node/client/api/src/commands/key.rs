@@ -142,11 +142,7 @@ fn revoke_sign_ins(connection: &Connection, person: &str) -> Result<(), Error> {
     if connection.json {
         return output::json(&revoked);
     }
-    output::ok(format_args!(
-        "revoked {} sign-in{} of {person}",
-        revoked.len(),
-        if revoked.len() == 1 { "" } else { "s" }
-    ))
+    output::ok(format_args!("revoked {} of {person}", output::counted(revoked.len(), "sign-in")))
 }
 
 fn failed(context: &str, error: Error) -> Error {

@@ -157,11 +157,6 @@ fn unable(verb: &str, id: &str) -> impl Fn(Error) -> Error + use<> {
     move |error| error.context(&context)
 }
 
-/// `1 input`, `2 inputs`.
-fn plural(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 fn parse_id(text: &str) -> Result<String, &'static str> {
     super::dlq::parse_id(text.trim()).map_err(|_| "expected a map's ID of 32 hexadecimal digits; see `whisp map list`")
 }

@@ -60,7 +60,7 @@ pub struct Arguments {
     #[arg(value_name = "DIR")]
     source: Option<PathBuf>,
     /// Send only this percentage of requests to the new version, until `whisp action canary promote`
-    #[arg(long, value_name = "PERCENT", value_parser = weight)]
+    #[arg(long, value_name = "PERCENT", value_parser = whisp_client::units::percentage)]
     canary: Option<u8>,
     /// Git commit to record for this version [default: that of DIR]
     #[arg(long, value_name = "HASH", value_parser = commit::parse)]
@@ -133,11 +133,6 @@ struct Current {
     stored: Option<Stored>,
     /// The parameters of the app's package.
     inherited: Vec<Parameter>,
-}
-
-fn weight(text: &str) -> Result<u8, &'static str> {
-    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
-    percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
 }
 
 impl Arguments {

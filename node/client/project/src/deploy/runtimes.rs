@@ -6,7 +6,7 @@ use protocol::entity::exec::CodeBody;
 use serde::Deserialize;
 use serde_json::Value;
 use whisp_client::platform;
-use whisp_plan::{FileTree, model::DeclaredRuntime};
+use whisp_plan::{FileTree, model::DeclaredRuntime, settings::family};
 
 use super::{builds, plan::Planner};
 use crate::project::{Action, Spec};
@@ -79,10 +79,6 @@ impl Runtimes {
             None => format!("{cause}; use one of these or `docker`"),
         })
     }
-}
-
-fn family(kind: &str) -> &str {
-    kind.split_once(':').map_or(kind, |(family, _)| family)
 }
 
 /// Orders `python:3`, `python:3.9` and `python:3.11`. `None` unless the version is numeric.

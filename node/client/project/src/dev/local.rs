@@ -147,8 +147,8 @@ fn print_banner(
     rows.extend(inspector.map(|inspector| ("Debugger", inspector.address().to_string())));
     rows.push(("Client", environment(scratch)));
     if restored_keys > 0 {
-        let keys = if restored_keys == 1 { "key" } else { "keys" };
-        rows.push(("State", format!("{restored_keys} {keys} from the last run; --reset-state starts without")));
+        let keys = output::counted(restored_keys, "key");
+        rows.push(("State", format!("{keys} from the last run; --reset-state starts without")));
     }
     for (label, value) in rows {
         output::line(&format!("{} {}", output::bold(&format!("{label:10}")), output::clean(&value)))?;

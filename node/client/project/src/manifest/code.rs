@@ -9,6 +9,7 @@ use whisp_client::{
     source::{self, Code, NATIVE_IMAGE, project},
 };
 use whisp_imports::{FunctionSource, Resolution};
+use whisp_plan::settings::family;
 use whisp_public_api::languages;
 
 use super::{Purpose, Reader, fields::Fields, with_keys};
@@ -183,8 +184,4 @@ fn has_build_command(fields: &Fields<'_>) -> bool {
 fn kind(runtime: &str) -> String {
     let runtime = runtime.trim().to_lowercase();
     if runtime.contains(':') { runtime } else { format!("{runtime}:default") }
-}
-
-fn family(kind: &str) -> &str {
-    kind.split(':').next().unwrap_or(kind)
 }

@@ -21,7 +21,7 @@ pub enum Command {
         #[command(flatten)]
         action: Action,
         /// Percentage of invocations for the current version, from 0 to 100
-        #[arg(value_name = "PERCENT", value_parser = parse_weight, allow_negative_numbers = true)]
+        #[arg(value_name = "PERCENT", value_parser = crate::units::percentage, allow_negative_numbers = true)]
         weight: u8,
         /// The version that receives the rest [default: the one in service before the current one]
         #[arg(long, value_name = "VERSION")]
@@ -47,12 +47,6 @@ impl Action {
     fn target(&self) -> Result<Target, Error> {
         Target::new(&self.connection, Collection::Actions, &self.name)
     }
-}
-
-/// Parses `10` or `10%`.
-pub(super) fn parse_weight(text: &str) -> Result<u8, &'static str> {
-    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
-    percent.filter(|percent| *percent <= 100).ok_or("expected a whole percentage from 0 to 100")
 }
 
 pub fn run(command: Command) -> Result<(), Error> {

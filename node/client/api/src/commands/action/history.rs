@@ -247,6 +247,5 @@ fn delete(target: &Target, version: Option<String>) -> Result<(), Error> {
     if target.json {
         return output::json(&outcome);
     }
-    let noun = if outcome.deleted == 1 { "version" } else { "versions" };
-    output::ok(format_args!("deleted {} earlier {noun} of {}", cell(&outcome.deleted), target.label()))
+    output::ok(format_args!("deleted {} of {}", output::counted(outcome.deleted, "earlier version"), target.label()))
 }

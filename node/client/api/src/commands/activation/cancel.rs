@@ -78,8 +78,7 @@ impl Cancel {
         if self.connection.json {
             return output::json(&json!({ "cancelled": cancelled }));
         }
-        let noun = if cancelled == 1 { "call" } else { "calls" };
-        output::ok(format_args!("cancelled {cancelled} delayed {noun} of {}", bold(action)))
+        output::ok(format_args!("cancelled {} of {}", output::counted(cancelled, "delayed call"), bold(action)))
     }
 
     fn cancel_all(&self, action: &str) -> Result<(), Error> {
@@ -121,8 +120,7 @@ impl Cancel {
             return output::ok(format_args!("cancelled the running maps of {}", bold(action)));
         }
         let done = verb(cancelled.iter().all(|activation| activation.confirmed));
-        let noun = if cancelled.len() == 1 { "activation" } else { "activations" };
-        output::ok(format_args!("{done} {} {noun} of {}", cancelled.len(), bold(action)))
+        output::ok(format_args!("{done} {} of {}", output::counted(cancelled.len(), "activation"), bold(action)))
     }
 }
 

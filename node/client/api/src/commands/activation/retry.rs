@@ -62,8 +62,7 @@ impl Retry {
         if self.connection.json {
             return output::json(&attempts);
         }
-        let noun = if attempts.len() == 1 { "activation" } else { "activations" };
-        output::ok(format_args!("retrying {} {noun} of {}", attempts.len(), bold(action)))
+        output::ok(format_args!("retrying {} of {}", output::counted(attempts.len(), "activation"), bold(action)))
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) fn loss(client: &Client, api: &str) -> Option<Dependent> {
     match client.list_all(&route).map(|keys| keys.len()) {
         Ok(0) => None,
         Ok(count) => {
-            let text = format!("{count} key{} would stop working for good", if count == 1 { "" } else { "s" });
+            let text = format!("{} would stop working for good", output::counted(count, "key"));
             let loss = Dependent::loss(Kind::Api, api, Reason::References, text).with_count(count as u64);
             Some(loss.with_remedy(format!("see `whisp api key list {api}`")))
         }

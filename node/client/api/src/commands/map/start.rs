@@ -8,7 +8,6 @@ use super::{
     api::{Limits, Maps},
     inputs::{InputFile, Spool},
     interrupt::Interrupt,
-    plural,
     results::{self, Line, Selection},
     status::Status,
     unable,
@@ -112,7 +111,7 @@ impl Start {
         if self.options.detach {
             return print_detached(&status, &self.connection);
         }
-        output::stderr_line(&output::advice(format_args!("started map {id} with {}", plural(total, "input"))));
+        output::stderr_line(&output::advice(format_args!("started map {id} with {}", output::counted(total, "input"))));
         results::write(&maps, &id, Selection::all(self.options.unordered), Line::of(&self.connection), &interrupt)
     }
 
@@ -140,7 +139,7 @@ impl Rerun {
         }
         let repeated = match previous.total.saturating_sub(previous.succeeded) {
             0 => "the reducer".to_owned(),
-            inputs => plural(inputs.into(), "input"),
+            inputs => output::counted(inputs, "input"),
         };
         output::stderr_line(&format!("rerunning {repeated} of map {id}"));
         results::write(&maps, id, Selection::all(self.options.unordered), Line::of(connection), &interrupt)

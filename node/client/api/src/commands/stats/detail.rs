@@ -7,7 +7,7 @@ use whisp_public_api::bodies::stats::{
 };
 
 use super::{
-    document::{COLUMNS, cells, count, latency, period, share},
+    document::{COLUMNS, cells, latency, period, share},
     overview::calls_and_errors,
 };
 use crate::{
@@ -61,10 +61,10 @@ fn summary(total: &CallFigures) -> String {
         ("internal error", total.internal_errors),
     ];
     let statuses = total.http_statuses.iter().map(|(class, calls)| (class.as_str(), *calls));
-    let cpu = total.cpu.map(|it| format!("mean {:.1}ms, from {}", it.mean_ms, count(it.samples, "sample")));
-    let memory = total
-        .memory
-        .map(|it| format!("peak {} MB, from {}", it.peak_bytes.div_ceil(1 << 20), count(it.samples, "sample")));
+    let cpu = total.cpu.map(|it| format!("mean {:.1}ms, from {}", it.mean_ms, output::counted(it.samples, "sample")));
+    let memory = total.memory.map(|it| {
+        format!("peak {} MB, from {}", it.peak_bytes.div_ceil(1 << 20), output::counted(it.samples, "sample"))
+    });
     let rows = [
         ("Calls", Some(total.activations.to_string())),
         ("Errors", Some(share(total.errors(), total.activations))),

@@ -52,7 +52,3 @@ pub fn share(part: u64, whole: u64) -> String {
 pub fn latency(ms: u64) -> String {
     if ms == 0 { "<1ms".to_owned() } else { time::duration(ms) }
 }
-
-pub fn count(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}

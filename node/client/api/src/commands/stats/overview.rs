@@ -7,7 +7,7 @@ use whisp_plan::shell::quote;
 use whisp_public_api::bodies::stats::CallFigures;
 use whisp_public_api::bodies::stats::{ActionFigures, CallStats};
 
-use super::document::{COLUMNS, cells, count, period};
+use super::document::{COLUMNS, cells, period};
 use crate::{commands::table, output};
 
 /// Lists every entry with errors, and `limit` others.
@@ -62,5 +62,5 @@ fn unlisted(stats: &CallStats) -> Option<String> {
 }
 
 pub fn calls_and_errors(calls: u64, errors: u64) -> String {
-    format!("{} and {}", count(calls, "call"), count(errors, "error"))
+    format!("{} and {}", output::counted(calls, "call"), output::counted(errors, "error"))
 }

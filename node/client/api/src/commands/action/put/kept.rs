@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::Value;
+use whisp_plan::settings::family;
 
 use super::{Put, declared_runtime};
 use crate::{
@@ -60,8 +61,4 @@ fn is_users_choice(target: &Target, stored: &Entity, path: &Path, detected: &str
         return Ok(false);
     }
     Ok(declared_runtime::default_kind(&target.client, detected)?.is_some_and(|default| default != kind))
-}
-
-fn family(kind: &str) -> &str {
-    kind.split_once(':').map_or(kind, |(family, _)| family)
 }
