@@ -19,7 +19,7 @@
 //! | `GET /nodes/can-stop?node=` | whether every group keeps its quorum without a node |
 //! | `GET /nodes/tasks?node=` | the tasks that run on a node |
 //! | `POST /nodes/drain` [`DrainNode`], `POST /nodes/remove` [`WhichNode`] and `force` | `{}`, plus any `waits_for` and `ended_settings` of a removal |
-//! | `POST /backup` [`TakeBackup`], optionally with `toolchains` | a self-delimiting backup stream ([`crate::backup`]); with recipients it needs `?frames=true`, and is [`whisp_admin_api::encrypted_backup`] |
+//! | `POST /backup` [`whisp_admin_api::BackupSelection`] | a self-delimiting backup stream ([`crate::backup`]); with recipients it needs `?frames=true`, and is [`whisp_admin_api::encrypted_backup`] |
 //! | `POST /cluster/verify` [`CompareReplicas`] | list of [`Compared`] |
 //! | `GET /cluster/finalize`, `POST /cluster/finalize` | what finalizing would change; `{}` after doing it |
 //! | `POST /limits/get` [`OfNamespace`] | [`whisp_admin_api::LimitsUpdate`], plus `warnings` with `?warnings=true` |
@@ -72,7 +72,7 @@ use actix_web::{
 use prometheus_client::registry::Registry;
 pub use whisp_admin_api::{
     BackendStatus, BlockUser, CompareReplicas, DeleteUser, DiskStatus, Done, DrainNode, GetUser, ListUsers, NodeInfo,
-    NodeState, OfNamespace, Refusal, SessionStatus, SetLimits, Status, TakeBackup, Token, WhichNode, Whois,
+    NodeState, OfNamespace, Refusal, SessionStatus, SetLimits, Status, Token, WhichNode, Whois,
 };
 use whisp_admin_api::{CreatedUser, FullStatus, Inheritance, RemovalAccepted, RemoveNode, RotateKey, RunningTask};
 use whisp_base::task;

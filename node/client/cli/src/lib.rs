@@ -359,7 +359,7 @@ fn parse_and_run(arguments: Vec<OsString>) -> ExitCode {
     let done = match cli.command {
         Command::Project(command) => {
             let local_node = server::installed().map(|server| server.dev_node());
-            let Err(error) = command.run_with(local_node) else { return ExitCode::SUCCESS };
+            let Err(error) = command.run(local_node) else { return ExitCode::SUCCESS };
             error.report();
             return error.exit_code().into();
         }

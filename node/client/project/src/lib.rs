@@ -105,19 +105,12 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs the command. It blocks, so do not call it in an async task.
+    /// Runs the command. It blocks, so do not call it in an async task. Without `local_node`, `whisp dev` works only with
+    /// `--remote`.
     ///
     /// # Errors
     /// Print one with [`Error::report`], and exit with [`Error::exit_code`].
-    pub fn run(self) -> Result<(), Error> {
-        self.run_with(Some(LocalNode {
-            read_state: |_, _, _| Err(std::io::Error::other("only `whisp` can read a node's data")),
-            remove_cgroups: |_| (),
-        }))
-    }
-
-    /// Like [`Self::run`]. Without `local_node`, `whisp dev` works only with `--remote`.
-    pub fn run_with(self, local_node: Option<LocalNode>) -> Result<(), Error> {
+    pub fn run(self, local_node: Option<LocalNode>) -> Result<(), Error> {
         match self {
             Self::Init(arguments) => init::run(arguments),
             Self::Dev(arguments) => dev::run(arguments, local_node),

@@ -62,7 +62,6 @@ pub use self::{
     verify::CODE_GROUP,
 };
 pub use self::{
-    backup::TakeBackup,
     cluster_token::Token,
     common::{Done, OfNamespace, Refusal},
     credentials::{Credentials, CredentialsError},
