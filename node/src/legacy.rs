@@ -42,7 +42,10 @@ impl Migration {
     /// Returns at once if the cluster has a level that is served.
     pub async fn run(self) -> Result<(), MigrationError> {
         let outcome = migration::run(&self.groups, &self).await;
-        if outcome.is_err() && self.groups.store().data_version() < FeatureLevel::OLDEST_SERVED {
+        // The older release will run on. After any other error, the copy stays from the same moment as those of the peers.
+        if matches!(outcome, Err(MigrationError::OlderRelease(_)))
+            && self.groups.store().data_version() < FeatureLevel::OLDEST_SERVED
+        {
             RollbackCopy::of(&self.data_dir).discard();
         }
         outcome

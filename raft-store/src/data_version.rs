@@ -27,11 +27,12 @@ pub const NEWEST: u32 = FeatureLevel::NEWEST.0;
 /// Key in the `default` family.
 const KEY: &[u8] = b"data-version";
 
-/// The version of the closed database in `dir`, if it can be read. It changes nothing. Blocks.
-pub(crate) fn peek(dir: &Path) -> Option<u32> {
+/// The version of the closed database in `dir` and the number of its last write, if they can be read. It changes nothing. Blocks.
+pub(crate) fn peek(dir: &Path) -> Option<(u32, u64)> {
     // With RocksDB's default options, a read-only opening crashes if the manifest tracks a WAL file.
     let options = options::database(&Options::default(), options::DEFAULT_BACKGROUND_JOBS);
-    read(&DB::open_cf_for_read_only(&options, dir, [CF_DEFAULT], false).ok()?).ok()?
+    let database = DB::open_cf_for_read_only(&options, dir, [CF_DEFAULT], false).ok()?;
+    Some((read(&database).ok()??, database.latest_sequence_number()))
 }
 
 /// The version of an open database.

@@ -493,7 +493,7 @@ fn open_database(dir: &Path, options: &Options, background_jobs: u16) -> Result<
         let families = DB::list_cf(&database, dir).map_err(|error| open_error(dir, &error))?;
         if families.iter().any(|name| ![CF_DEFAULT, CF_LOG, CF_STATE].contains(&name.as_str())) {
             // Only a newer version has other families. A normal open would fail, so its version is read read-only.
-            let found = data_version::peek(dir).filter(|found| *found > data_version::NEWEST);
+            let found = data_version::peek(dir).map(|(found, _)| found).filter(|found| *found > data_version::NEWEST);
             let found = found.unwrap_or(data_version::NEWEST + 1);
             return Err(OpenError::NewerVersion { dir: dir.to_owned(), found, known: data_version::NEWEST });
         }

@@ -19,7 +19,8 @@ const DIRECTORY: &str = "before-upgrade";
 /// Has a copy while it is written or deleted.
 const UNFINISHED: &str = "before-upgrade.unfinished";
 const REPORT: &str = "migration.txt";
-/// Has the store's [`last_opening`] by this release. Another value means that an older release has run since.
+/// Has the store's [`last_opening`] by this release, or its last write while this release opens it. Another value means
+/// that an older release has run since.
 const OPENING: &str = "last-opening";
 
 pub(crate) struct RollbackCopy {
@@ -44,9 +45,11 @@ impl RollbackCopy {
     {
         let Some(old) = OldStore::find(store_dir)? else { return open() };
         let failed = |source| raft_store::OpenError::Io { dir: self.path(), source };
-        if fs::read_to_string(self.path().join(OPENING)).ok() != last_opening(store_dir).ok() {
+        let (noted, unopened) = (fs::read_to_string(self.path().join(OPENING)).ok(), old.last_write.to_string());
+        if noted != last_opening(store_dir).ok() && noted.as_ref() != Some(&unopened) {
             self.write(&old).map_err(failed)?;
         }
+        self.put(OPENING, &unopened).map_err(failed)?;
         drop(old);
         let store = open()?;
         // The store of a node that has not joined yet has the first version too.

@@ -18,6 +18,8 @@ use crate::{
 /// A closed store whose data version is below the oldest that is served. No process can open it while this exists.
 pub struct OldStore {
     dir: PathBuf,
+    /// It grows whenever any release runs on the store, but not when the store is only opened.
+    pub last_write: u64,
     _lock: File,
 }
 
@@ -32,9 +34,8 @@ impl OldStore {
             return Ok(None);
         }
         let _lock = lock(dir)?;
-        let version = data_version::peek(dir);
-        let is_old = version.is_some_and(|version| FeatureLevel(version) < FeatureLevel::OLDEST_SERVED);
-        Ok(is_old.then(|| Self { dir: dir.to_owned(), _lock }))
+        let old = data_version::peek(dir).filter(|(version, _)| FeatureLevel(*version) < FeatureLevel::OLDEST_SERVED);
+        Ok(old.map(|(_, last_write)| Self { dir: dir.to_owned(), last_write, _lock }))
     }
 
     /// The files of the database, each with whether it never changes, so that a hard link can stand for its copy.
@@ -82,5 +83,22 @@ mod tests {
             drop(store);
             assert_eq!(OldStore::find(dir.path()).unwrap().is_some(), is_old);
         }
+    }
+
+    #[test]
+    fn the_last_write_grows_with_a_write_to_any_family_but_not_with_an_opening() {
+        let dir = tempfile::tempdir().unwrap();
+        let after = |writes: bool| {
+            let store = Store::open(dir.path(), Options::default()).unwrap();
+            if writes {
+                store.inner.db.put_cf(&store.inner.db.cf_handle(CF_LOG).unwrap(), "key", "value").unwrap();
+                store.inner.db.flush_wal(true).unwrap();
+            }
+            drop(store);
+            OldStore::find(dir.path()).unwrap().unwrap().last_write
+        };
+        let first = after(true);
+        assert_eq!(after(false), first);
+        assert!(after(true) > first);
     }
 }
