@@ -22,7 +22,8 @@ use crate::{
 };
 
 const CHAIN_SEPARATOR: &str = "~whisp~";
-/// An ID that contains this could form a separator, so it is stored with [`ESCAPED_TILDE`] for each `~`.
+/// An ID that ends with this could form a separator. Like one that contains a separator, it is stored with
+/// [`ESCAPED_TILDE`] for each `~`.
 const SEPARATOR_START: &str = "~whisp";
 /// No ID contains it, because IDs are ASCII.
 const ESCAPED_TILDE: &str = "\u{223c}";
@@ -41,7 +42,8 @@ pub struct StoredLineage(String);
 impl StoredLineage {
     pub fn new(lineage: &Lineage) -> Self {
         let id: &str = &lineage.id().0;
-        let mut text = if id.contains(SEPARATOR_START) { id.replace('~', ESCAPED_TILDE) } else { id.to_owned() };
+        let is_ambiguous = id.contains(CHAIN_SEPARATOR) || id.ends_with(SEPARATOR_START);
+        let mut text = if is_ambiguous { id.replace('~', ESCAPED_TILDE) } else { id.to_owned() };
         append(&mut text, elements::of_chain(&lineage.chain).chain(elements::of_origin(&lineage.origin)));
         Self(text)
     }

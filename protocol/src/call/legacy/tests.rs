@@ -21,6 +21,7 @@ fn a_lineage_has_its_frozen_text() {
     for (chain, trace) in [("", ""), (CHAIN, ""), ("", TRACE), (CHAIN, TRACE)] {
         assert_eq!(&*frozen(&["id", chain, trace].concat()).id().0, "id");
     }
+    assert_eq!(&*frozen("a~whisper~whisp~maps1").id().0, "a~whisper");
     assert_eq!(frozen("id~whisp~outsider").chain.sender, Some(Sender::Outsider));
     assert_eq!(frozen("id~whisp~restricted").chain.sender, Some(Sender::Restricted));
     let nested = frozen("id~whisp~depth2.parent18446744073709551615.waiting2.in7.in4294967295").chain.parentage;
