@@ -101,7 +101,11 @@ impl Recorder {
     }
 
     pub(crate) async fn stop(&self, drained: bool) {
-        if drained && !self.batcher.flush_for_stop().await {
+        let flush = self.batcher.flush_for_stop();
+        if !drained {
+            // This starts the flushes, which go on while the containers stop.
+            _ = tokio::time::timeout(Duration::ZERO, flush).await;
+        } else if !flush.await {
             tracing::warn!("stopping with API usage that could not be stored");
         }
     }
