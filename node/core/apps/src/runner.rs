@@ -48,7 +48,7 @@ impl AppRunner {
 
     /// Waits until no task or worker runs here.
     pub async fn commands_ended(&self) {
-        while self.workers.leases() > 0 || !self.tasks.running().is_empty() {
+        while self.runs_commands() {
             tokio::time::sleep(FULL_PAUSE).await;
         }
     }
@@ -70,6 +70,10 @@ impl AppHost for AppRunner {
 
     fn is_warming(&self, pool: &PoolId) -> bool {
         self.warming_candidates.contains(pool)
+    }
+
+    fn runs_commands(&self) -> bool {
+        self.workers.leases() > 0 || !self.tasks.running().is_empty()
     }
 
     async fn workers_ended(&self, namespace: Option<&EntityName>) {

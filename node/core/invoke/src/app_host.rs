@@ -21,6 +21,9 @@ pub trait AppHost: Send + Sync + 'static {
     /// Whether `pool` gets its `min-warm` containers ahead of its version's promotion.
     fn is_warming(&self, pool: &PoolId) -> bool;
 
+    /// Whether a task or worker runs on this node.
+    fn runs_commands(&self) -> bool;
+
     /// Waits until this node has no workers of `namespace`, or none at all.
     async fn workers_ended(&self, namespace: Option<&EntityName>);
 

@@ -43,15 +43,17 @@ use whisp_entities::{
 };
 use whisp_transport::liveness::Members;
 
-pub use self::active::ListActive;
-pub use self::members::MemberAnswer;
-pub use self::{active::ActiveGuard, hosts::managed_kind};
-pub use self::{
-    active::ActiveTable,
-    affected::AffectedPools,
+pub(crate) use self::{
+    active::ListActive,
     chains::ContainerChains,
     detach::DetachOnDrop,
     loans::{Caps, Loan, LoanLedger, LoanList},
+};
+pub use self::{
+    active::{ActiveGuard, ActiveTable},
+    affected::AffectedPools,
+    hosts::managed_kind,
+    members::MemberAnswer,
 };
 use crate::{
     FULL_PAUSE, InvocationError, Invoked,
@@ -88,10 +90,10 @@ pub struct Context {
     pub metrics: ActivationMetrics,
     pub(crate) stream_metrics: StreamMetrics,
     pub meter: Meter,
-    pub tracer: Option<Tracer>,
+    pub(crate) tracer: Option<Tracer>,
     pub active: ActiveTable,
     pub(crate) callers: ContainerChains,
-    pub max_call_depth: LiveSetting<u32>,
+    pub(crate) max_call_depth: LiveSetting<u32>,
     pub(crate) loans: LoanLedger,
     /// `None` in a program that has no data directory.
     pub logs: Option<AppLogs>,
@@ -106,7 +108,7 @@ pub struct Context {
     /// Every invocation under way; a drain waits for it.
     pub tasks: TaskTracker,
     /// Has [`ARGUMENT_BYTES`] permits.
-    pub arguments: SharedBudget,
+    pub(crate) arguments: SharedBudget,
     /// Set while this node is to take no new work.
     pub draining: Arc<AtomicBool>,
     /// Cancelled when scheduling stops.
@@ -155,7 +157,7 @@ impl Context {
     }
 
     /// Whether peers should send no work, because the disk is low, the clock is wrong or this member is unhealthy.
-    pub fn is_impaired(&self) -> bool {
+    pub(crate) fn is_impaired(&self) -> bool {
         let own = self.members.own_conditions();
         self.space().was_short() || self.members.is_lossy_outlier() || own.has_wrong_clock || own.is_unhealthy
     }
@@ -213,7 +215,7 @@ impl Context {
 
     /// Whether to store `record`, which has the same caller as `work`. Meters its usage if not, and records its
     /// span, so call it once for each activation.
-    pub fn stores(&self, level: StoreLevel, work: &ActionCall, record: &Activation) -> bool {
+    pub(crate) fn stores(&self, level: StoreLevel, work: &ActionCall, record: &Activation) -> bool {
         if let Some(tracer) = &self.tracer {
             tracer.activation(&work.lineage, record);
         }
@@ -293,7 +295,7 @@ impl Context {
     }
 
     /// The response of an activation that this node's shutdown has stopped.
-    pub fn interrupted(&self) -> Response {
+    pub(crate) fn interrupted(&self) -> Response {
         let name = self.name_of(self.groups.node());
         let text = format!("The activation was interrupted: the node '{name}' shut down after its drain_timeout.");
         failure(ActivationStatus::WhiskError, &text)

@@ -315,10 +315,8 @@ impl Interpreter<'_> {
                             Err(error) => Instruction::Fail(application_error(&error.to_string())),
                         },
                         Err(_) if self.is_retryable() && !mistakes::makes(Mistake::EndsFlowAtMissingStep) => {
-                            let work = ActionCall {
-                                arguments: input.as_str().to_owned(),
-                                ..job::unresolved(self.caller, name)
-                            };
+                            let work =
+                                ActionCall { arguments: input.as_str().into(), ..job::unresolved(self.caller, name) };
                             return self.into_step(work, None, finished);
                         }
                         Err(error) => match unresolved_response(&self.flow, &name, &error) {

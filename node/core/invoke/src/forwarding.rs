@@ -25,7 +25,7 @@ use whisp_containers::placement::{self, PeerLoad, PlacementRequest};
 use whisp_entities::resolved::ResolvedAction;
 use whisp_transport::liveness::Member;
 
-pub use self::activations::{BlockingCall, OwnedWork};
+pub(crate) use self::activations::{BlockingCall, OwnedWork};
 use crate::{
     FULL_PAUSE,
     context::Context,
@@ -37,7 +37,7 @@ const MAX_UNABLE: usize = 3;
 /// Extra time for a peer to reply after the caller's deadline. It covers the commit of a call that becomes accepted work.
 pub const REPLY_GRACE: Duration = Duration::from_secs(3);
 
-pub(crate) struct Forwarder {
+pub struct Forwarder {
     context: Arc<Context>,
     cores: u16,
     /// The large arguments in flight to each peer. A peer stops reading a connection whose unanswered calls have 64 MB,
@@ -72,7 +72,7 @@ pub enum PeerReply<Outcome> {
 }
 
 impl Forwarder {
-    pub fn new(context: Arc<Context>) -> Self {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
         Self { context, cores, in_flight: KeyedBudget::new(MAX_ARGUMENTS), worker_leases: AtomicUsize::new(0) }
     }
@@ -106,7 +106,7 @@ impl Forwarder {
 
     /// Whether `work` should pass over a local warm container and ask its actor: this node is draining, or it has no free core
     /// and a peer has both a free core and a warm container.
-    pub fn prefers_peer(&self, work: &ActionCall, action: &ResolvedAction) -> bool {
+    pub(crate) fn prefers_peer(&self, work: &ActionCall, action: &ResolvedAction) -> bool {
         let is_saturated = self.busy_leases() >= usize::from(self.cores) && !self.is_brief(action);
         (is_saturated || self.context.is_draining())
             && !self.context.members.live().is_empty()
@@ -114,7 +114,7 @@ impl Forwarder {
     }
 
     /// Whether a peer suits `work` better than this node, whose load is `own`.
-    pub fn knows_better_peer(&self, own: &NodeLoad, work: &ActionCall, action: &ResolvedAction) -> bool {
+    pub(crate) fn knows_better_peer(&self, own: &NodeLoad, work: &ActionCall, action: &ResolvedAction) -> bool {
         self.better_peer(own, action, &self.placement_request(work, action), &[]).is_some()
     }
 
@@ -159,7 +159,7 @@ impl Forwarder {
     }
 
     /// This node's load as it concerns `work`, without the accepted work for which no container has been requested.
-    pub fn own_load(&self, work: &ActionCall, action: &ResolvedAction) -> NodeLoad {
+    pub(crate) fn own_load(&self, work: &ActionCall, action: &ResolvedAction) -> NodeLoad {
         self.node_load(self.context.pools.load_of(&self.context.pool_id(work, action)))
     }
 

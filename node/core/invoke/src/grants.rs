@@ -62,7 +62,7 @@ impl Grants {
     }
 
     /// Gives a new container its grant, and adds the variables for it to `env`.
-    pub(crate) fn issue(
+    pub fn issue(
         &self,
         lease: &mut Lease,
         work: &ActionCall,

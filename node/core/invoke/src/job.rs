@@ -78,7 +78,7 @@ pub struct Job {
     /// Set while the visitor of a web action waits for this job itself, and not for a flow around it.
     pub responder: Option<Arc<dyn Responder>>,
     /// Set if the caller accepts a streamed body.
-    pub stream: Option<Sink>,
+    pub(crate) stream: Option<Sink>,
     /// Set if the job is a command in an app instead of an invocation.
     pub task: Option<Arc<Task>>,
     /// Set until its acceptance if the job has an ordering key. From then on, the shard keeps the order.

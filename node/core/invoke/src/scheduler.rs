@@ -46,7 +46,7 @@ pub enum Scheduled<Outcome> {
 }
 
 impl Scheduler {
-    pub fn new(context: Arc<Context>, shortages: Arc<Shortages>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, shortages: Arc<Shortages>) -> Self {
         Self { forwarder: Arc::new(Forwarder::new(Arc::clone(&context))), context, shortages }
     }
 

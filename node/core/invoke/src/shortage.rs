@@ -143,7 +143,7 @@ impl Snapshot {
 }
 
 /// Finds out why this node's pools wait or refuse.
-pub(crate) struct Shortages {
+pub struct Shortages {
     pools: Pools,
     generations: Generations,
     pub streams: Arc<OpenStreams>,
@@ -154,7 +154,7 @@ pub(crate) struct Shortages {
 }
 
 impl Shortages {
-    pub fn new(pools: Pools, generations: Generations, streams: Arc<OpenStreams>) -> Self {
+    pub(crate) fn new(pools: Pools, generations: Generations, streams: Arc<OpenStreams>) -> Self {
         Self {
             pools,
             generations,
@@ -165,13 +165,13 @@ impl Shortages {
         }
     }
 
-    pub fn add_timeout(&self, id: ActivationId, shortage: Shortage) {
+    pub(crate) fn add_timeout(&self, id: ActivationId, shortage: Shortage) {
         let mut timeouts = self.timeouts.lock();
         timeouts.push_front((id, shortage));
         timeouts.truncate(MAX_TIMEOUTS);
     }
 
-    pub fn take_timeout(&self, id: ActivationId) -> Option<Shortage> {
+    pub(crate) fn take_timeout(&self, id: ActivationId) -> Option<Shortage> {
         let mut timeouts = self.timeouts.lock();
         let index = timeouts.iter().position(|(known, _)| *known == id)?;
         timeouts.remove(index).map(|(_, shortage)| shortage)
@@ -206,7 +206,7 @@ impl Shortages {
     }
 
     /// The latest refusal or long wait, if it is recent. Each load report calls this, so no long wait is missed.
-    pub fn recent_shortage(&self) -> Option<Shortage> {
+    pub(crate) fn recent_shortage(&self) -> Option<Shortage> {
         if self.pools.has_queue()
             && let Some((_, shortage)) = self.memory_snapshot().waits(LONG_WAIT).find(|(_, it)| it.is_of_memory())
         {
@@ -215,7 +215,7 @@ impl Shortages {
         self.latest.recent(Instant::now())
     }
 
-    pub fn memory_usage(&self) -> MemoryUsage {
+    pub(crate) fn memory_usage(&self) -> MemoryUsage {
         Arc::unwrap_or_clone(self.take_memory_snapshot().usage)
     }
 

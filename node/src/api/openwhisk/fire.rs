@@ -3,8 +3,6 @@
 //!
 //! Source: apache/openwhisk `Triggers.scala`.
 
-use std::sync::Arc;
-
 use actix_web::HttpResponse;
 use protocol::{
     FullyQualifiedName, RawJson,

@@ -140,7 +140,7 @@ impl Apps {
         if let Some(slot) = warm {
             return self.connect_here(target, slot, reuse, deadline, permits).await;
         }
-        let (mut entry, mut attempts) = (entry_of(&target.work(), Lane::Callers, Origin::Client), Attempts::new());
+        let (mut entry, mut attempts) = (entry_of(&target.work(), Lane::Callers, Origin::Client), Attempts::begin());
         loop {
             let call = AppRequest { apps: self, target: &target, work: target.work(), deadline };
             let began = Instant::now();

@@ -71,3 +71,13 @@ impl TaskList {
         peers.serve(runtime, move |_, call: ExplainWait| std::future::ready(list.explain_wait_here(&call)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_frozen() {
+        whisp_testkit::frozen::assert_call::<ExplainWait>();
+    }
+}

@@ -44,7 +44,7 @@ impl PeerCall for ListActive {
 }
 
 /// The active activations of this node.
-pub(crate) struct ActiveTable([Arc<Stripe>; STRIPES]);
+pub struct ActiveTable([Arc<Stripe>; STRIPES]);
 
 /// Aligned so that two stripes never share a cache line.
 #[derive(Default)]
@@ -191,7 +191,7 @@ impl ActiveTable {
     }
 
     /// Signals the running activations that started before the time that `cutoff_ms` returns for their namespace.
-    pub fn cancel_started_before(&self, cutoff_ms: impl Fn(&EntityName) -> u64) {
+    pub(crate) fn cancel_started_before(&self, cutoff_ms: impl Fn(&EntityName) -> u64) {
         let is_older =
             |entry: &&Arc<Entry>| (1..cutoff_ms(&entry.namespace)).contains(&entry.start_ms.load(Ordering::Relaxed));
         for stripe in &self.0 {
@@ -200,7 +200,7 @@ impl ActiveTable {
     }
 
     /// Signals every activation, including those that arrive later.
-    pub fn interrupt_all(&self) {
+    pub(crate) fn interrupt_all(&self) {
         for stripe in &self.0 {
             let mut state = stripe.0.lock();
             if !std::mem::replace(&mut state.is_interrupted, true) {

@@ -13,7 +13,7 @@ use whisp_transport::liveness::Member;
 use super::Context;
 
 /// The nodes for one action, as far as gossip knows.
-pub(crate) struct ActionHosts<'a> {
+pub struct ActionHosts<'a> {
     context: &'a Context,
     action: &'a ResolvedAction,
     roster: OnceLock<Arc<Roster>>,
@@ -31,18 +31,18 @@ impl ActionHosts<'_> {
         self.is_able_here() && self.own_share() != Some(0)
     }
 
-    pub fn has_kind_here(&self) -> bool {
+    pub(crate) fn has_kind_here(&self) -> bool {
         self.label().is_none_or(|kind| self.context.members.runs_here(kind))
     }
 
     /// Whether the peer `node` is known not to run the action.
-    pub fn exclude(&self, node: NodeId) -> bool {
+    pub(crate) fn exclude(&self, node: NodeId) -> bool {
         self.is_unable(node)
             || self.cap().is_some_and(|cap| self.share_with_loans(cap, node, &self.sharing_nodes()) == 0)
     }
 
     /// Those of the live `peers` that the action may be sent to.
-    pub fn among<'m>(&self, peers: impl Iterator<Item = &'m Member>) -> Vec<&'m Member> {
+    pub(crate) fn among<'m>(&self, peers: impl Iterator<Item = &'m Member>) -> Vec<&'m Member> {
         let mut hosts = self.able(peers);
         if let Some(cap) = self.cap() {
             let nodes = self.sharing_nodes();
@@ -58,7 +58,7 @@ impl ActionHosts<'_> {
     }
 
     /// A capped action has no warm path, because its shares change with the cluster.
-    pub fn has_warm_path(&self) -> bool {
+    pub(crate) fn has_warm_path(&self) -> bool {
         self.cap().is_none() && self.suits_preference(self.context.groups.node())
     }
 
@@ -67,7 +67,7 @@ impl ActionHosts<'_> {
     }
 
     /// This node's part of a `min-warm` of `count`.
-    pub fn warm_share(&self, count: usize) -> usize {
+    pub(crate) fn warm_share(&self, count: usize) -> usize {
         let live = self.context.members.live();
         let peers = live.iter().filter(|peer| !peer.load.draining && !self.is_unable(peer.node));
         let own = (self.is_able_here() && !self.context.is_draining()).then(|| self.context.groups.node());
@@ -75,7 +75,7 @@ impl ActionHosts<'_> {
         self.share(count, self.context.groups.node(), &nodes)
     }
 
-    pub fn is_allowed_on(&self, node: NodeId) -> bool {
+    pub(crate) fn is_allowed_on(&self, node: NodeId) -> bool {
         self.meets(&self.action.requirements.strict, node)
     }
 
@@ -191,19 +191,19 @@ impl ActionHosts<'_> {
     }
 
     /// The action's `instances`, if they apply. Tasks and workers have no cap.
-    pub fn cap(&self) -> Option<usize> {
+    pub(crate) fn cap(&self) -> Option<usize> {
         let cap =
             self.action.action.limits.instances.filter(|cap| *cap > 0 && self.action.server_memory_mb.is_none())?;
         Some(cap as usize)
     }
 
     /// This node's share of the cap, without what it has borrowed or lent.
-    pub fn allotted_share(&self) -> Option<usize> {
+    pub(crate) fn allotted_share(&self) -> Option<usize> {
         Some(self.share(self.cap()?, self.context.groups.node(), &self.sharing_nodes()))
     }
 
     /// The peer with the most memory to spare, if that is enough for a container.
-    pub fn borrower(&self) -> Option<NodeId> {
+    pub(crate) fn borrower(&self) -> Option<NodeId> {
         let (live, health) = (self.context.members.live(), self.context.groups.health());
         let peers = self.able(live.iter()).into_iter().filter(|it| it.load.takes_work() && health.is_linked(it.node));
         let best = peers.max_by_key(|peer| spare_mb(&peer.load))?;
@@ -211,17 +211,17 @@ impl ActionHosts<'_> {
     }
 
     /// The peers that have a share, and no memory for another container.
-    pub fn full_peers(&self) -> Vec<NodeId> {
+    pub(crate) fn full_peers(&self) -> Vec<NodeId> {
         let live = self.context.members.live();
         self.among(live.iter()).into_iter().filter(|peer| !self.fits_beside(&peer.load)).map(|peer| peer.node).collect()
     }
 
-    pub fn fits_beside(&self, load: &NodeLoad) -> bool {
+    pub(crate) fn fits_beside(&self, load: &NodeLoad) -> bool {
         spare_mb(load) >= self.memory_mb()
     }
 
     /// The one of `nodes` that would keep a minimum of one container.
-    pub fn home_among(&self, nodes: &[NodeId]) -> Option<NodeId> {
+    pub(crate) fn home_among(&self, nodes: &[NodeId]) -> Option<NodeId> {
         nodes.iter().copied().find(|node| self.share(1, *node, nodes) == 1)
     }
 

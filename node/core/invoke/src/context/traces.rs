@@ -10,7 +10,7 @@ use whisp_logging::{current_origin, current_trace};
 
 impl Context {
     /// Gives the `lineage` of new work the trace of the current request, or else a new trace.
-    pub fn with_trace(&self, mut lineage: Lineage) -> Lineage {
+    pub(crate) fn with_trace(&self, mut lineage: Lineage) -> Lineage {
         if let Some(tracer) = &self.tracer {
             lineage.trace = Some(current_trace().unwrap_or_else(|| tracer.new_trace()));
             if lineage.origin == TraceOrigin::default() {
@@ -21,7 +21,7 @@ impl Context {
     }
 
     /// `lineage`, for the work that an event of the feed source `source` starts.
-    pub fn with_source(&self, mut lineage: Lineage, source: Option<&str>) -> Lineage {
+    pub(crate) fn with_source(&self, mut lineage: Lineage, source: Option<&str>) -> Lineage {
         if let Some(source) = source.filter(|_| self.tracer.is_some()) {
             lineage.origin = TraceOrigin::of(FaasTrigger::of_source(source));
         }
@@ -30,7 +30,7 @@ impl Context {
 
     /// Adds `traceparent` and `tracestate` to `body`, the JSON object for `/run`. Runtimes expose them as
     /// `__OW_TRACEPARENT` and `__OW_TRACESTATE`.
-    pub fn add_traceparent(&self, body: &mut String, work: &ActionCall) {
+    pub(crate) fn add_traceparent(&self, body: &mut String, work: &ActionCall) {
         if self.tracer.is_none() {
             return;
         }

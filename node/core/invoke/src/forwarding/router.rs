@@ -25,7 +25,12 @@ struct PoolRouter {
 
 impl Forwarder {
     /// The request that queues `work` as `entry`, with a router for its pool.
-    pub fn queue_request(self: &Arc<Self>, work: &ActionCall, action: &Arc<ResolvedAction>, entry: Entry) -> Request {
+    pub(crate) fn queue_request(
+        self: &Arc<Self>,
+        work: &ActionCall,
+        action: &Arc<ResolvedAction>,
+        entry: Entry,
+    ) -> Request {
         let spec = self.context.pool_spec(work, action);
         let (forwarder, workload) = (Arc::downgrade(self), spec.id.workload);
         let router = PoolRouter { forwarder, work: without_arguments(work), action: Arc::clone(action), workload };

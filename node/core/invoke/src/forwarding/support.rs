@@ -20,7 +20,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether another node runs a kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Support {
+pub enum Support {
     /// A live peer does.
     Live,
     /// A peer may, because its kinds are unknown.
@@ -35,7 +35,7 @@ pub(crate) enum Support {
 pub struct Attempts(pub Instant);
 
 impl Attempts {
-    pub fn new() -> Self {
+    pub fn begin() -> Self {
         Self(Instant::now())
     }
 
@@ -64,7 +64,7 @@ impl Forwarder {
     /// moved was not refused meanwhile, so its attempts begin again.
     pub fn attempts_after(&self, attempts: Attempts, began: Instant, action: &ResolvedAction) -> Attempts {
         let has_waited = began.elapsed() >= MIN_QUEUED_TIME && self.context.hosts(action).cap().is_some();
-        if has_waited { Attempts::new() } else { attempts }
+        if has_waited { Attempts::begin() } else { attempts }
     }
 
     /// Whether a peer runs `action`, which has been refused in all `attempts`.
@@ -97,8 +97,8 @@ impl Forwarder {
     }
 
     /// Waits until the kinds of all running peers are known, or the wait for them times out.
-    pub async fn discover_kinds(&self) {
-        let attempts = Attempts::new();
+    pub(crate) async fn discover_kinds(&self) {
+        let attempts = Attempts::begin();
         while attempts.elapsed() < DISCOVERY_TIMEOUT && self.has_unknown_peer().await {
             attempts.pause().await;
         }

@@ -119,7 +119,7 @@ impl Invoker {
             }
             let context = &invoker.0.context;
             // A single node serves while its shutdown waits for tasks and workers anyway.
-            let still_serves = context.members.live().is_empty() && invoker.0.runs_commands();
+            let still_serves = context.members.live().is_empty() && invoker.0.apps.runs_commands();
             // Only this node still has a revision that was replaced.
             if !still_serves && !invoker.is_replaced(&job.work).await {
                 return Err(InvocationError::Stopping);

@@ -1,7 +1,7 @@
 //! Admits the events of a feed. Where a fire over HTTP would be refused or would skip a rule, because of a throttle,
 //! the backlog, an ordering key or a server error, a feed waits.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use protocol::{
     ActivationId, EntityName, FullyQualifiedName, RawJson, Revision,

@@ -26,13 +26,3 @@ impl Invoker {
         WaitReasons::collect(&self.0.context, &self.0.scheduler.shortages, namespace).await
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_are_frozen() {
-        whisp_testkit::frozen::assert_call::<ExplainWait>();
-    }
-}

@@ -273,6 +273,10 @@ impl AppHost for NoApps {
         false
     }
 
+    fn runs_commands(&self) -> bool {
+        false
+    }
+
     async fn workers_ended(&self, _: Option<&EntityName>) {}
 
     fn interrupt_workers(&self) {}

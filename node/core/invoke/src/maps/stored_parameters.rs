@@ -54,7 +54,7 @@ impl ParameterReuse<'_> {
     fn check_overrides(&self, action: &ResolvedAction, changed: &RawJson) -> Result<(), EntityError> {
         let input = overlay(self.stored, changed).map_err(|error| EntityError::bad_request(error.to_string()))?;
         let merged = action.step_arguments(&input).map_err(|error| EntityError::bad_request(error.to_string()))?;
-        let (namespace, arguments) = (&self.map.namespace, merged.run.as_str());
+        let (namespace, arguments) = (&self.map.namespace, &(&merged.run).into());
         let call = MergedCall { action, namespace, arguments, variables: &merged.init_env };
         let checked = call.check_restricted(Some(self.stored));
         checked.map_err(|refusal| EntityError::refused(ErrorCode::Forbidden, refusal.to_string()))

@@ -41,7 +41,7 @@ pub struct WaitReasons(Vec<WaitReason>);
 
 impl WaitReasons {
     /// Work on a node that does not answer has no reason.
-    pub async fn collect(context: &Context, shortages: &Shortages, namespace: &EntityName) -> Self {
+    pub(crate) async fn collect(context: &Context, shortages: &Shortages, namespace: &EntityName) -> Self {
         let call = ListWaits(namespace.clone());
         let mut reasons = local(shortages, namespace);
         let live = context.members.live();
@@ -56,7 +56,7 @@ impl WaitReasons {
         Self(reasons)
     }
 
-    pub fn serve(context: &Context, shortages: &Arc<Shortages>) {
+    pub(crate) fn serve(context: &Context, shortages: &Arc<Shortages>) {
         let served = Arc::clone(shortages);
         let peers = context.groups.peers();
         peers.serve(&context.background, move |_, call: ListWaits| std::future::ready(local(&served, &call.0)));

@@ -60,7 +60,7 @@ fn only_a_rule_is_checked_against_final_parameters_again() {
     let mut stored = action(r#"[{"key":"own","value":0}]"#).action.clone();
     stored.annotations =
         Parameters::from_json(serde_json::from_str(r#"[{"key":"final","value":true}]"#).unwrap()).unwrap();
-    let action = Arc::new(ResolvedAction::new(stored, work().revision, None, None, None));
+    let action = Arc::new(ResolvedAction::new(stored, protocol::Revision(1), None, None, None));
     let decided = |origin| outcome(decide(&mut job(Some(origin)), facts(Standing::Active, &action)));
     assert!(decided(Origin::Rule).contains(messages::FINAL_PARAMETERS));
     assert_eq!(decided(Origin::Attempt), "run");

@@ -35,7 +35,7 @@ const OVERDUE: Duration = Duration::from_secs(300);
 
 /// Counts the work that ordering keys have refused.
 #[derive(Debug)]
-pub(crate) struct RefusalMetrics {
+pub struct RefusalMetrics {
     key_full: Counter,
     table_busy: Counter,
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use protocol::{
     Activation, ActivationId, ActivationStatus,
+    call::Arguments,
     call_stats::{WEB_ERROR, http_status},
     error_cause,
     incident::{MAX_MESSAGE_BYTES, error_text, shorten},
@@ -30,7 +31,7 @@ pub struct EndedCall<'a> {
 /// What the incident of a flow needs beside its record.
 pub struct FlowHistory {
     /// A step can quote a part of them that it did not get as a value of its own. `None` if they were too large.
-    arguments: Option<String>,
+    arguments: Option<Arguments>,
     pub last_step: Option<Arc<Activation>>,
 }
 
@@ -44,7 +45,7 @@ pub struct FailedCall {
 }
 
 impl FlowHistory {
-    pub fn new(arguments: String) -> Self {
+    pub fn new(arguments: Arguments) -> Self {
         Self { arguments: (arguments.len() <= MAX_ARGUMENT_BYTES).then_some(arguments), last_step: None }
     }
 }

@@ -1,7 +1,7 @@
 //! Named keys against a real store.
 
 use protocol::{
-    ActivationId, FullyQualifiedName, Revision,
+    ActivationId, FullyQualifiedName,
     call::{ActionCall, Caller, Principal, Version},
 };
 

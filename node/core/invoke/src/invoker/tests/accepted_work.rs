@@ -124,7 +124,8 @@ async fn work_whose_start_is_committed_gets_a_container_on_low_disk_space() {
 async fn what_an_ended_session_had_accepted_is_left_to_who_gets_it() {
     let rig = Rig::start(1).await;
     let action = rig.action("any", 0).await;
-    let work = ActionCall { action: action.action.fqn(), revision: action.revision, ..crate::job::fixtures::work() };
+    let work =
+        ActionCall { action: action.action.fqn(), version: action.call_version(), ..crate::job::fixtures::work() };
     let groups = &rig.context().groups;
     let shard = groups.shard_of(&guest());
     let session = groups.session().expect("it has one");
