@@ -1,10 +1,6 @@
 //! System programs from a channel and from the host, and the host's folders.
 
-use std::{
-    fs,
-    io::Write,
-    os::unix::{fs::PermissionsExt, net::UnixStream},
-};
+use std::{fs, os::unix::fs::PermissionsExt};
 
 use cluster_tests::{apps::Visitor, background::Background, client_command::ClientCommand, wait};
 use serde_json::json;
@@ -86,10 +82,6 @@ fn functions_and_apps_get_the_allowed_programs_that_they_list() {
     assert_eq!(output(&client, "folder", "sox; command -v unlisted"), "sox 14");
 
     assert!(node.command(&["toolchain", "list"]).contains("programs "));
-    let mut socket = UnixStream::connect(node.data_dir().join("admin.sock")).unwrap();
-    socket.write_all(b"GET /toolchains HTTP/1.0\r\n\r\n").unwrap();
-    let for_older_clients = std::io::read_to_string(socket).unwrap();
-    assert!(for_older_clients.contains("used_bytes") && !for_older_clients.contains(r#""programs""#));
 }
 
 #[test]

@@ -37,6 +37,7 @@ pub enum Command {
 pub fn run(command: Command) -> Result<(), CliError> {
     match command {
         Command::List(target) => {
+            // A node of the previous release lists system programs only on request.
             let report: ToolchainReport = client::get(&target, "/toolchains?programs=true")?;
             print(&target, &render(&report), &report)
         }

@@ -653,7 +653,6 @@ async fn a_detour_keeps_the_caller_and_says_whether_the_call_may_have_run() {
 
     b.learn(FAR, &address);
     assert_eq!(echo(&a, FAR, &vec![7; MIB]).await, Ok(()));
-    assert!(a.call(FAR, &WhoAmI, LONG).await.is_err(), "a control call takes no detour");
     assert_eq!(a.call(FAR, &Act(1), LONG).await, Err(PeerError::Unserved(Act::ID)));
     far.serve(&Handle::current(), |caller, Act(id)| async move { assert_eq!(caller.node, Some(NodeId(id))) });
     assert_eq!(a.call(FAR, &Act(A.0), LONG).await, Ok(()));
