@@ -39,7 +39,7 @@ deploy() {
   whisp action create js js.js
   whisp action create py py.py
   whisp action create built built
-  for app in vite "${apps[@]}"; do whisp app deploy "$app" "$app"; done
+  for app in vite "${apps[@]}"; do whisp app deploy "$app" "$app" --temporary-data; done
 }
 
 check() {
