@@ -43,7 +43,10 @@ impl RemovalServer {
 }
 
 async fn remove(groups: Data<Groups>, which: Json<RemoveNode>) -> Result<Json<RemovalAccepted>, AdminError> {
-    let node = nodes::find(&groups, &which.node)?;
+    let node = nodes::find(&groups, &which.node).map_err(|error| match error {
+        NodesError::Unknown(name) => AdminError::refused(format!("there is no node {name}; see `whisp status`")),
+        other => other.into(),
+    })?;
     if migration::remove_silent(&groups, node).await.map_err(NodesError::from)? {
         return Ok(Json(RemovalAccepted { waits_for: Vec::new(), ended_settings: Vec::new() }));
     }

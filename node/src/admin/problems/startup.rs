@@ -97,7 +97,7 @@ async fn serve(listener: UnixListener, groups: Arc<OnceLock<Groups>>, waits: Mig
             Err(error) => return tracing::warn!(%error, "failed to accept a connection on the startup socket"),
         };
         let problems = match groups.get() {
-            Some(groups) => waits.problem().into_iter().chain(of_member(groups).await).collect(),
+            Some(groups) => of_member(groups, &waits).await,
             None if seeds.is_empty() => vec![starting()],
             None => vec![joining(&seeds)],
         };
@@ -106,7 +106,7 @@ async fn serve(listener: UnixListener, groups: Arc<OnceLock<Groups>>, waits: Mig
     }
 }
 
-async fn of_member(groups: &Groups) -> Vec<Problem> {
+async fn of_member(groups: &Groups, waits: &MigrationWaits) -> Vec<Problem> {
     // The members only seem to be down then, and must not be given up.
     if groups.is_token_refused().await {
         let message = "the members refuse this node's cluster token".to_owned();
@@ -114,6 +114,10 @@ async fn of_member(groups: &Groups) -> Vec<Problem> {
                    and the command that `whisp token --join-command` prints on a member; if they have lost their data, \
                    save this node's with `whisp cluster backup FILE --offline`";
         return vec![Problem::new(TOKEN_REFUSED, Severity::Error, message, fix), starting()];
+    }
+    // The usual advice about a missing member needs a cluster that serves.
+    if let Some(problem) = waits.problem() {
+        return vec![problem];
     }
     let reachable = groups.reachable();
     let layout = groups.surveyed_layout(&reachable).await;
