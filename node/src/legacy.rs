@@ -14,7 +14,10 @@ use whisp_cluster::{
 };
 
 use self::{effects::Effects, removals::RemovalServer};
-pub(crate) use self::{removals::SOCKET as REMOVAL_SOCKET, rollback_copy::RollbackCopy};
+pub(crate) use self::{
+    removals::SOCKET as REMOVAL_SOCKET,
+    rollback_copy::{CopyError, RollbackCopy},
+};
 use crate::{admin::problems::startup::MigrationWaits, config::NodeConfig};
 
 pub(crate) struct Migration {
@@ -43,10 +46,8 @@ impl Migration {
     pub async fn run(self) -> Result<(), MigrationError> {
         let outcome = migration::run(&self.groups, &self).await;
         // The older release will run on. After any other error, the copy stays from the same moment as those of the peers.
-        if matches!(outcome, Err(MigrationError::OlderRelease(_)))
-            && self.groups.store().data_version() < FeatureLevel::OLDEST_SERVED
-        {
-            RollbackCopy::of(&self.data_dir).discard();
+        if matches!(outcome, Err(MigrationError::OlderRelease(_))) {
+            RollbackCopy::of(&self.data_dir).discard_unless_reviewed();
         }
         outcome
     }

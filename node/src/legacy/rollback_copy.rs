@@ -9,8 +9,8 @@ use std::{
 
 use protocol::{cluster::ClusterSettings, command::MetaKey, level::FeatureLevel};
 use raft_store::{
-    Store,
-    legacy::{OldStore, last_opening},
+    OpenError, Store,
+    legacy::{ClosedStore, History, last_opening, was_copy_opened},
 };
 use whisp_base::task;
 use whisp_cluster::raft::Groups;
@@ -22,6 +22,24 @@ const REPORT: &str = "migration.txt";
 /// Has the store's [`last_opening`] by this release, or its last write while this release opens it. Another value means
 /// that an older release has run since.
 const OPENING: &str = "last-opening";
+/// The rest of a data directory holds caches, logs and the operator's own files.
+const BESIDE_STORE: [&str; 4] = ["blobs", "data.key", "docker-identity", "restored.toml"];
+
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    #[error(
+        "cannot keep a copy of the old data in {}: {source}. The copy needs space for the files of `store` other than *.sst \
+         and *.blob",
+        copy.display()
+    )]
+    Io { copy: PathBuf, source: io::Error },
+    #[error(
+        "{} has been used as a data directory, so it may have newer data than the directory around it. To continue with that \
+         data, put it in place as \"Going back\" in the manual says. Otherwise move it out of the data directory",
+        .0.display()
+    )]
+    Used(PathBuf),
+}
 
 pub(crate) struct RollbackCopy {
     data_dir: PathBuf,
@@ -38,43 +56,69 @@ impl RollbackCopy {
 
     /// Copies old data, and then opens the store in `store_dir` with `open`. Blocks.
     ///
-    /// An interrupted migration keeps its first copy, so that the copies of all nodes stay from one moment.
+    /// A node whose copy is from an earlier moment than those of its peers would forget votes and entries in a rollback. So an
+    /// interrupted migration keeps its first copy, unless an older release has served since.
     pub fn keep_before<E>(&self, store_dir: &Path, open: impl FnOnce() -> Result<Store, E>) -> Result<Store, E>
     where
-        E: From<raft_store::OpenError>,
+        E: From<OpenError> + From<CopyError>,
     {
-        let Some(old) = OldStore::find(store_dir)? else { return open() };
-        let failed = |source| raft_store::OpenError::Io { dir: self.path(), source };
-        let (noted, unopened) = (fs::read_to_string(self.path().join(OPENING)).ok(), old.last_write.to_string());
-        if noted != last_opening(store_dir).ok() && noted.as_ref() != Some(&unopened) {
-            self.write(&old).map_err(failed)?;
+        self.check_unused()?;
+        let Some(closed) = ClosedStore::find(store_dir)? else { return open() };
+        let failed = |source| CopyError::Io { copy: self.path(), source };
+        let is_due = if self.path().exists() {
+            let history =
+                History::read(store_dir).map_err(|source| OpenError::Store { dir: store_dir.into(), source })?;
+            if history.level >= FeatureLevel::OLDEST_SERVED {
+                // An older release may have raised the level.
+                self.discard_unless_reviewed();
+                drop(closed);
+                return open();
+            }
+            self.is_outdated(store_dir, &closed, &history)
+        } else if closed.is_old {
+            true
+        } else {
+            drop(closed);
+            return open();
+        };
+        if is_due {
+            self.remove()?;
+            // A part of a copy could leave the older release without space.
+            self.write(&closed).map_err(failed).inspect_err(|_| self.discard())?;
         }
-        self.put(OPENING, &unopened).map_err(failed)?;
-        drop(old);
+        self.put(OPENING, &closed.last_write.to_string()).map_err(failed)?;
+        drop(closed);
         let store = open()?;
         // The store of a node that has not joined yet has the first version too.
         if matches!(store.meta().get(&MetaKey::Setting(ClusterSettings::SETTING.to_owned())), Ok(None)) {
-            self.remove().map_err(failed)?;
+            self.remove()?;
         } else {
             last_opening(store_dir).and_then(|opening| self.put(OPENING, &opening)).map_err(failed)?;
         }
         Ok(store)
     }
 
-    fn write(&self, store: &OldStore) -> io::Result<()> {
-        self.remove()?;
+    fn is_outdated(&self, store_dir: &Path, store: &ClosedStore, history: &History) -> bool {
+        let noted = fs::read_to_string(self.path().join(OPENING)).ok();
+        let has_older_release_run =
+            noted != last_opening(store_dir).ok() && noted != Some(store.last_write.to_string());
+        has_older_release_run
+            && History::read(&self.path().join("store")).map_or(true, |copied| history.has_served_since(&copied))
+    }
+
+    fn check_unused(&self) -> Result<(), CopyError> {
+        if was_copy_opened(&self.path().join("store")) { Err(CopyError::Used(self.path())) } else { Ok(()) }
+    }
+
+    fn write(&self, store: &ClosedStore) -> io::Result<()> {
         let unfinished = self.data_dir.join(UNFINISHED);
         DirBuilder::new().recursive(true).mode(0o700).create(unfinished.join("store"))?;
         for (file, is_immutable) in store.files()? {
             copy_into(&file, &unfinished.join("store"), is_immutable)?;
         }
         File::open(unfinished.join("store"))?.sync_all()?;
-        for entry in fs::read_dir(&self.data_dir)? {
-            let path = entry?.path();
-            // The other directories hold caches and logs.
-            if path.is_file() || path.ends_with("blobs") {
-                copy_into(&path, &unfinished, path.is_dir())?;
-            }
+        for path in BESIDE_STORE.map(|name| self.data_dir.join(name)).iter().filter(|path| path.exists()) {
+            copy_into(path, &unfinished, path.is_dir())?;
         }
         File::open(&unfinished)?.sync_all()?;
         fs::rename(unfinished, self.path())?;
@@ -87,10 +131,10 @@ impl RollbackCopy {
     }
 
     fn put(&self, name: &str, text: &str) -> io::Result<()> {
-        let file = tempfile::NamedTempFile::new_in(self.path())?;
-        fs::write(&file, text)?;
-        file.as_file().sync_all()?;
-        file.persist(self.path().join(name))?;
+        let unfinished = self.path().join(format!("{name}.unfinished"));
+        fs::write(&unfinished, text)?;
+        File::open(&unfinished)?.sync_all()?;
+        fs::rename(unfinished, self.path().join(name))?;
         File::open(self.path())?.sync_all()
     }
 
@@ -119,20 +163,29 @@ impl RollbackCopy {
         }
     }
 
-    pub fn discard(&self) {
+    /// No node locks out older releases until all have stored their reports, so nobody needs a copy without one.
+    pub fn discard_unless_reviewed(&self) {
+        if !self.path().join(REPORT).exists() {
+            self.discard();
+        }
+    }
+
+    fn discard(&self) {
         if let Err(error) = self.remove() {
             tracing::warn!(%error, path = %self.path().display(), "failed to delete the copy of the old data");
         }
     }
 
     /// A partly deleted copy must not look complete.
-    fn remove(&self) -> io::Result<()> {
+    fn remove(&self) -> Result<(), CopyError> {
+        self.check_unused()?;
         let unless_missing =
             |done: io::Result<()>| done.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) });
         let unfinished = self.data_dir.join(UNFINISHED);
-        unless_missing(fs::remove_dir_all(&unfinished))?;
-        unless_missing(fs::rename(self.path(), &unfinished))?;
-        unless_missing(fs::remove_dir_all(unfinished))
+        unless_missing(fs::remove_dir_all(&unfinished))
+            .and_then(|()| unless_missing(fs::rename(self.path(), &unfinished)))
+            .and_then(|()| unless_missing(fs::remove_dir_all(&unfinished)))
+            .map_err(|source| CopyError::Io { copy: self.path(), source })
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) async fn enter(
     if let Some(me) = identity.member.as_ref().map(|member| member.node) {
         let (peers, store) = (peers.clone(), store.clone());
         if let Some(refusal) = on(raft, async move { older_release::find(&peers, &store, me).await }).await? {
-            copy.discard();
+            copy.discard_unless_reviewed();
             return Err(MigrationError::from(refusal).into());
         }
     }

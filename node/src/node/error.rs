@@ -36,6 +36,8 @@ pub enum NodeError {
     #[error(transparent)]
     Migration(#[from] whisp_cluster::migration::MigrationError),
     #[error(transparent)]
+    RollbackCopy(#[from] crate::legacy::CopyError),
+    #[error(transparent)]
     Table(#[from] TableError),
     #[error(transparent)]
     Open(#[from] raft_store::OpenError),

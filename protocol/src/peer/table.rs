@@ -151,4 +151,5 @@ calls! {
     REPORT_EXCESSES = 310, Invocations;
     FIND_UNANSWERED_REQUEST = 311, Invocations;
     GET_DATA_VERSION = 340, Control;
+    HAS_REVIEWED = 341, Control;
 }

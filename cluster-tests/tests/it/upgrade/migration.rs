@@ -1,6 +1,6 @@
 //! The migration of a single node. `level_1` to `level_6` check its results, and `three_nodes` that of a cluster.
 
-use std::{fs, thread};
+use std::{fs, os::unix::net::UnixListener, thread};
 
 use super::{level_1, *};
 
@@ -33,6 +33,44 @@ fn data_of_a_served_level_is_not_copied() {
     }
 }
 
+#[test]
+fn a_copy_that_was_used_as_a_data_directory_is_never_deleted() {
+    let mut node = level_1::migrated().start_on_data_dir();
+    let copy = node.data_dir().join("before-upgrade/store");
+    drop(Store::open(&copy, Default::default()).expect("a whole store"));
+    node.command(&["cluster", "finalize", "--yes"]);
+    wait::until(TIMEOUT, "the refused deletion", || node.log().contains("failed to delete the copy"));
+    node.stop();
+    node.launch();
+    assert_eq!(node.ended(TIMEOUT).code(), Some(1));
+    assert!(node.log().lines().last().unwrap().contains("used as a data directory") && copy.exists(), "{}", node.log());
+}
+
+#[test]
+fn a_copy_leaves_out_the_operators_files_and_is_removed_if_it_fails() {
+    let mut node = level_1::migrated().stopped_on_data_dir();
+    let data_dir = node.data_dir();
+    fs::write(data_dir.join("own.backup"), "large").unwrap();
+    // A socket cannot be copied.
+    UnixListener::bind(data_dir.join("docker-identity")).unwrap();
+    node.launch();
+    assert_eq!(node.ended(TIMEOUT).code(), Some(1));
+    assert!(node.log().contains("cannot keep a copy of the old data"), "{}", node.log());
+    assert!(!data_dir.join("before-upgrade.unfinished").exists());
+
+    fs::remove_file(data_dir.join("docker-identity")).unwrap();
+    node.start_again();
+    assert!(data_dir.join("before-upgrade/data.key").exists() && !data_dir.join("before-upgrade/own.backup").exists());
+}
+
+/// Follows "Going back" in the manual.
+pub(super) fn put_copy_in_place(node: &TestNode) {
+    let page = include_str!("../../../../docs/operate/older-upgrades.md");
+    let script =
+        page.split_once("cd /var/lib/whisp\n").and_then(|(_, rest)| rest.split_once("```")).expect("a script").0;
+    assert!(Command::new("sh").args(["-ec", script]).current_dir(node.data_dir()).status().unwrap().success());
+}
+
 mod slow {
     use super::*;
     use crate::upgrade::slow::{previous, restart_as};
@@ -47,11 +85,17 @@ mod slow {
         assert_eq!(node.status()["upgrade"]["level"], MIGRATED);
         Api::new(node.address(), "").get(WEB_PATH).expect(404);
 
-        let copy = node.data_dir().join("before-upgrade");
-        let mut old = TestNode::start_on(previous, fixture::options(), |to| fixture::copy_directory(&copy, to));
-        old.use_key(node.key());
-        level_1::assert_content(&Fixture::of_level(1), &old);
-        assert_eq!(old.status()["upgrade"]["level"], 1);
+        node.stop();
+        put_copy_in_place(&node);
+        node.start_again();
+        level_1::assert_content(&Fixture::of_level(1), &node);
+        assert_eq!(node.status()["upgrade"]["level"], 1);
+
+        put_annotated(&node.api(), "later", "web-export", json!(true));
+        restart_as(&mut node, &current());
+        assert!(
+            fs::read_to_string(node.data_dir().join("before-upgrade/migration.txt")).unwrap().contains("tester/later")
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use cluster_tests::{cluster::RELAXED, node::Options};
 use protocol::ShardId;
 use raft_store::GroupId;
 
-use super::{level_1, *};
+use super::{level_1, migration, *};
 
 const NAME: &str = "1-cluster";
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -182,6 +182,68 @@ mod slow {
         }
         cluster.nodes.iter_mut().for_each(TestNode::wait_ready);
         assert_is_migrated(&cluster.nodes, &expected);
+    }
+
+    /// Leaves the nodes stopped, with the reports and the data version that a node has just before the level is committed.
+    fn interrupt_migration(cluster: &mut Cluster) {
+        for node in &mut cluster.nodes {
+            node.launch();
+            wait_for_obstacle(node, "no quorum");
+            node.kill();
+            std::fs::write(node.data_dir().join("before-upgrade/migration.txt"), "first").unwrap();
+        }
+        with_store(&cluster.nodes[LEADER], |store| store.raise_data_version(FeatureLevel::OLDEST_SERVED).unwrap());
+    }
+
+    fn reports(nodes: &[TestNode]) -> Vec<String> {
+        let report = |node: &TestNode| std::fs::read_to_string(node.data_dir().join("before-upgrade/migration.txt"));
+        nodes.iter().map(|node| report(node).expect("a copy with a report")).collect()
+    }
+
+    fn start_as(nodes: &mut [TestNode], program: &Path) {
+        nodes.iter_mut().for_each(|node| node.set_program(program.to_owned()));
+        start(nodes);
+    }
+
+    fn go_back(nodes: &mut [TestNode], previous: &Path) {
+        nodes.iter_mut().for_each(TestNode::kill);
+        nodes.iter().for_each(migration::put_copy_in_place);
+        start_as(nodes, previous);
+        assert_eq!(nodes[0].status()["upgrade"]["level"], 1);
+        assert_eq!(nodes[0].different_copies(), [Value::Null; 0]);
+    }
+
+    #[test]
+    fn all_copies_outlast_one_node_that_is_started_with_an_older_release() {
+        let Some(previous) = previous() else { return };
+        let (mut cluster, _) = open(current());
+        interrupt_migration(&mut cluster);
+        [LEADER, LAGGING].into_iter().for_each(|index| cluster.nodes[index].launch());
+        wait_for_obstacle(&cluster.nodes[LAGGING], "node n2 does not answer");
+        cluster.nodes[FOLLOWER].set_program(previous.clone());
+        cluster.nodes[FOLLOWER].launch();
+        assert_eq!(cluster.nodes[LAGGING].ended(TIMEOUT).code(), Some(1));
+        cluster.nodes[..LAGGING].iter_mut().for_each(TestNode::kill);
+
+        start_as(&mut cluster.nodes, &current());
+        assert_eq!(reports(&cluster.nodes), ["first"; 3]);
+        go_back(&mut cluster.nodes, &previous);
+    }
+
+    #[test]
+    fn all_copies_are_replaced_if_an_older_release_has_served_since() {
+        let Some(previous) = previous() else { return };
+        let (mut cluster, _) = open(current());
+        interrupt_migration(&mut cluster);
+        start_as(&mut cluster.nodes, &previous);
+        put_annotated(&cluster.nodes[LEADER].api(), "later", "web-export", json!(true));
+        cluster.settle();
+        cluster.nodes.iter_mut().for_each(TestNode::stop);
+
+        start_as(&mut cluster.nodes, &current());
+        assert!(reports(&cluster.nodes).iter().all(|report| report.contains("tester/later")));
+        go_back(&mut cluster.nodes, &previous);
+        cluster.nodes[LAGGING].api().get("/actions/later").expect(200);
     }
 
     #[test]

@@ -3,13 +3,21 @@
 //! The level goes through the log, behind the old entries, so that every replica applies those by the old rules.
 //!
 //! 1. Each node waits until all members run this release, and removed nodes that are down have left every group.
-//! 2. It lets its caller [review](Steps::review) the data, and raises its data version, which locks out older binaries.
-//! 3. Once all have, the leader of `meta` lets its caller [adapt](Steps::adapt) the data, and commits the level.
-//! 4. Each node raises its shards.
+//! 2. It lets its caller [review](Steps::review) the data.
+//! 3. Once all have, it raises its data version, which locks out older binaries.
+//! 4. Once all have, the leader of `meta` lets its caller [adapt](Steps::adapt) the data, and commits the level.
+//! 5. Each node raises its shards.
 //!
 //! A node derives its step from the state of the cluster, so it can be killed at any point.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -19,9 +27,11 @@ use protocol::{
     cluster::{NodeEntry, NodeTable},
     command::{Condition, MetaCommand, MetaKey, MetaTxn},
     level::FeatureLevel,
-    peer::leader::MembersOf,
+    peer::{Call, PeerCall, leader::MembersOf},
 };
 use raft_store::{GroupId, Raft, StoreError};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use whisp_base::task::boxed;
 
 use crate::{
@@ -71,7 +81,11 @@ pub trait Steps: Sync {
 /// [`MigrationError`] for permanent failures only.
 #[boxed]
 pub async fn run<'a>(groups: &'a Groups, steps: &'a dyn Steps) -> Result<(), MigrationError> {
-    let mut migration = Migration { groups, steps, is_reviewed: false };
+    let migration = Migration { groups, steps, is_reviewed: Arc::default() };
+    let is_reviewed = Arc::clone(&migration.is_reviewed);
+    groups
+        .peers()
+        .serve(&Handle::current(), move |_, _: HasReviewed| std::future::ready(is_reviewed.load(Ordering::SeqCst)));
     groups.answer::<MembersOf>();
     while !groups.has_level(FeatureLevel::OLDEST_SERVED) {
         match migration.round().await {
@@ -101,14 +115,23 @@ pub async fn remove_silent(groups: &Groups, node: NodeId) -> Result<bool, TableE
     Ok(is_silent)
 }
 
+/// Asks whether a node has reviewed the data since it started.
+#[derive(Serialize, Deserialize)]
+struct HasReviewed;
+
+impl PeerCall for HasReviewed {
+    const CALL: Call = Call::HAS_REVIEWED;
+    type Answer = bool;
+}
+
 struct Migration<'a> {
     groups: &'a Groups,
     steps: &'a dyn Steps,
-    is_reviewed: bool,
+    is_reviewed: Arc<AtomicBool>,
 }
 
 impl Migration<'_> {
-    async fn round(&mut self) -> Result<(), MigrationError> {
+    async fn round(&self) -> Result<(), MigrationError> {
         let (groups, target) = (self.groups, FeatureLevel::OLDEST_SERVED);
         let caught_up = groups.up_to_date(PROPOSE_TIMEOUT).await;
         // A node with this version may only lag behind a cluster that has the level.
@@ -121,11 +144,11 @@ impl Migration<'_> {
             return Ok(());
         }
         let releases = join_all(table.value.0.iter().map(|entry| release_of(groups, entry.node))).await;
-        let (mut silent, mut are_all_prepared) = (Vec::new(), true);
+        let (mut silent, mut unprepared) = (Vec::new(), Vec::new());
         for (entry, release) in table.value.0.iter().zip(releases) {
             match release {
                 Release::Older => return Err(OlderRelease(entry.name.clone()).into()),
-                Release::This { data_version } => are_all_prepared &= data_version >= target,
+                Release::This { data_version } => unprepared.extend((data_version < target).then_some(entry.node)),
                 Release::Silent => silent.push(entry),
             }
         }
@@ -143,13 +166,21 @@ impl Migration<'_> {
             return Ok(());
         }
 
-        if !self.is_reviewed {
+        if !self.is_reviewed.load(Ordering::SeqCst) {
             self.steps.review(level).await?;
-            raise_data_version(groups.store(), target).await?;
-            self.is_reviewed = true;
+            self.is_reviewed.store(true, Ordering::SeqCst);
         }
+        let others = unprepared.iter().filter(|node| **node != groups.node());
+        let answers = join_all(others.map(|node| groups.peers().call(*node, &HasReviewed, PROPOSE_TIMEOUT))).await;
+        if answers.iter().any(|answer| *answer != Ok(true)) {
+            return Ok(());
+        }
+        raise_data_version(groups.store(), target).await?;
         let unfinished = Condition::At(MetaKey::Setting(NodeTable::SETTING.to_owned()), table.revision);
-        if are_all_prepared && leads(groups, GroupId::Meta).is_some() && self.steps.adapt(level, unfinished).await? {
+        if unprepared.is_empty()
+            && leads(groups, GroupId::Meta).is_some()
+            && self.steps.adapt(level, unfinished).await?
+        {
             groups.commit_level(&table, target).await?;
         }
         Ok(())
