@@ -9,7 +9,7 @@ fn a_migration_survives_a_kill_at_any_point() {
     let fixture = level_1::migrated();
     let mut node = fixture.stopped_on_data_dir();
     let (mut kills, mut copies) = (0, Vec::new());
-    while !node.log().contains("raised the cluster's feature level") {
+    while !node.log().contains("session opened") {
         node.launch();
         thread::sleep(Duration::from_millis(15) * kills);
         node.kill();

@@ -176,7 +176,9 @@ mod slow {
         let (mut cluster, expected) = open(current());
         cluster.nodes.iter_mut().for_each(TestNode::launch);
         for (index, line) in ["migrating the data", "raised the cluster's feature level"].into_iter().enumerate() {
-            wait::until(TIMEOUT, line, || cluster.nodes.iter().any(|node| node.log().contains(line)));
+            // The first kill can fall between the commit of the level and its line in the log.
+            let has_passed = |log: String| log.contains(line) || log.contains("session opened");
+            wait::until(TIMEOUT, line, || cluster.nodes.iter().map(TestNode::log).any(has_passed));
             cluster.nodes[index..].iter_mut().for_each(TestNode::kill);
             cluster.nodes[index..].iter_mut().for_each(TestNode::launch);
         }
