@@ -19,6 +19,8 @@ const DIRECTORY: &str = "before-upgrade";
 /// Has a copy while it is written or deleted.
 const UNFINISHED: &str = "before-upgrade.unfinished";
 const REPORT: &str = "migration.txt";
+/// Exists once the report is stored, which the operator may move away.
+const REVIEWED: &str = "reviewed";
 /// Has the store's [`last_opening`] by this release, or its last write while this release opens it. Another value means
 /// that an older release has run since.
 const OPENING: &str = "last-opening";
@@ -127,7 +129,15 @@ impl RollbackCopy {
 
     /// Stores the first report of a migration. A later one may lack what has been held back since.
     pub(super) fn add_report(&self, report: &str) -> io::Result<()> {
-        if self.path().exists() && !self.path().join(REPORT).exists() { self.put(REPORT, report) } else { Ok(()) }
+        if self.path().exists() && !self.is_reviewed() {
+            self.put(REPORT, report)?;
+            self.put(REVIEWED, "")?;
+        }
+        Ok(())
+    }
+
+    fn is_reviewed(&self) -> bool {
+        self.path().join(REVIEWED).exists()
     }
 
     fn put(&self, name: &str, text: &str) -> io::Result<()> {
@@ -165,7 +175,7 @@ impl RollbackCopy {
 
     /// No node locks out older releases until all have stored their reports, so nobody needs a copy without one.
     pub fn discard_unless_reviewed(&self) {
-        if !self.path().join(REPORT).exists() {
+        if !self.is_reviewed() {
             self.discard();
         }
     }

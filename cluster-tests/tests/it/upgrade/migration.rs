@@ -34,6 +34,15 @@ fn data_of_a_served_level_is_not_copied() {
 }
 
 #[test]
+fn a_copy_outlasts_its_report() {
+    let mut node = level_1::migrated().start_on_data_dir();
+    node.stop();
+    fs::remove_file(node.data_dir().join("before-upgrade/migration.txt")).unwrap();
+    node.start_again();
+    assert!(node.data_dir().join("before-upgrade/store").exists());
+}
+
+#[test]
 fn a_copy_that_was_used_as_a_data_directory_is_never_deleted() {
     let mut node = level_1::migrated().start_on_data_dir();
     let copy = node.data_dir().join("before-upgrade/store");
@@ -86,6 +95,10 @@ mod slow {
         Api::new(node.address(), "").get(WEB_PATH).expect(404);
 
         node.stop();
+        // A copy that was used where it lies has these too.
+        for logs in ["logs/old", "before-upgrade/logs/old"] {
+            fs::create_dir_all(node.data_dir().join(logs)).unwrap();
+        }
         put_copy_in_place(&node);
         node.start_again();
         level_1::assert_content(&Fixture::of_level(1), &node);

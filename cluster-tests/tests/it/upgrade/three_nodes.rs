@@ -193,6 +193,7 @@ mod slow {
             wait_for_obstacle(node, "no quorum");
             node.kill();
             std::fs::write(node.data_dir().join("before-upgrade/migration.txt"), "first").unwrap();
+            std::fs::write(node.data_dir().join("before-upgrade/reviewed"), "").unwrap();
         }
         with_store(&cluster.nodes[LEADER], |store| store.raise_data_version(FeatureLevel::OLDEST_SERVED).unwrap());
     }
