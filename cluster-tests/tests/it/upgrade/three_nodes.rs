@@ -106,6 +106,25 @@ mod cluster {
     }
 
     #[test]
+    fn no_node_locks_out_older_releases_until_all_have_stored_their_reports() {
+        let (mut cluster, _) = open(current());
+        cluster.nodes[FOLLOWER].launch();
+        wait_for_obstacle(&cluster.nodes[FOLLOWER], "no quorum");
+        // Nobody reads the pipe, so the node never finishes writing its report.
+        let report = cluster.nodes[FOLLOWER].data_dir().join("before-upgrade/migration.txt.unfinished");
+        assert!(Command::new("mkfifo").arg(report).status().unwrap().success());
+        [LEADER, LAGGING].into_iter().for_each(|index| cluster.nodes[index].launch());
+        wait::until(TIMEOUT, "three reviews", || {
+            cluster.nodes.iter().all(|it| it.log().contains("migrating the data"))
+        });
+        std::thread::sleep(Duration::from_secs(1));
+        cluster.nodes.iter_mut().for_each(TestNode::kill);
+        for node in &cluster.nodes {
+            assert_eq!(with_store(node, |store| store.data_version()), FeatureLevel::V1);
+        }
+    }
+
+    #[test]
     fn the_operator_removes_a_dead_member() {
         let (mut cluster, expected) = open(current());
         let survivors = &mut cluster.nodes[FOLLOWER..];

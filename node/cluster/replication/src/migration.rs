@@ -255,3 +255,14 @@ async fn raise_own_shards(groups: &Groups) {
         tracing::warn!(%error, "failed to raise the feature level of a shard");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_are_frozen() {
+        whisp_testkit::frozen::assert_call::<GetDataVersion>();
+        whisp_testkit::frozen::assert_call::<HasReviewed>();
+    }
+}
