@@ -3,6 +3,7 @@
 mod calls;
 mod client;
 mod durability;
+mod pauses;
 mod repair;
 pub mod self_wait;
 mod visibility;

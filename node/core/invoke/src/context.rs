@@ -31,7 +31,7 @@ use tokio_util::{
 };
 use whisp_base::fair_permits::{BudgetPermit, SharedBudget};
 use whisp_base::{background::WorkQueue, live::LiveSetting, task};
-use whisp_cluster::raft::Groups;
+use whisp_cluster::{raft::Groups, sessions::confirmation::StartConfirmer};
 use whisp_containers::{
     AcquireError, Lease, Pools,
     queue::{Lane, Origin, Request},
@@ -92,6 +92,7 @@ pub struct Context {
     pub meter: Meter,
     pub(crate) tracer: Option<Tracer>,
     pub active: ActiveTable,
+    pub starts: StartConfirmer,
     pub(crate) callers: ContainerChains,
     pub(crate) max_call_depth: LiveSetting<u32>,
     pub(crate) loans: LoanLedger,

@@ -67,7 +67,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use whisp_base::fair_permits::BudgetPermit;
 use whisp_base::fair_permits::SharedBudget;
 use whisp_base::{background::loops, clock, live::LiveSetting, thread_safe::ThreadSafe};
-use whisp_cluster::{raft::Groups, sessions::recovery::Inbox};
+use whisp_cluster::{
+    raft::Groups,
+    sessions::{confirmation::StartConfirmer, recovery::Inbox},
+};
 use whisp_containers::Pools;
 use whisp_entities::{
     Entities, EntityError,
@@ -196,6 +199,7 @@ impl Invoker {
             generations: keys.generations(),
             logs: app_logs,
             affected_pools: groups.changed_keys(crate::context::AffectedPools::by),
+            starts: StartConfirmer::new(groups.clone()),
             node_name: std::sync::OnceLock::new(),
             grants,
             tasks: TaskTracker::new(),

@@ -3,7 +3,7 @@
 pub(crate) mod unmerged;
 
 use std::{
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -18,6 +18,7 @@ use protocol::{
     task::Task,
 };
 use whisp_base::{clock, stable_hash::StableHasher};
+use whisp_cluster::sessions::confirmation::GrantedStart;
 use whisp_containers::{
     PoolId, PoolSpec, Pools, Workload,
     queue::{Entry, Lane, Origin, ParentLink},
@@ -83,6 +84,10 @@ pub struct Job {
     pub task: Option<Arc<Task>>,
     /// Set until its acceptance if the job has an ordering key. From then on, the shard keeps the order.
     pub ordering: Option<Box<OrderingTerms>>,
+    /// Whether a failure leaves a dead letter even without retries, because no caller waits. A step follows its flow instead.
+    pub(crate) keeps_input: bool,
+    /// Set once the job is accepted work that has its start.
+    pub granted: OnceLock<GrantedStart>,
     pub(crate) unmerged: Option<Box<Unmerged>>,
     /// Set for an item that its owner may return to its map: the limits under which it was admitted.
     pub(crate) admitted_under: Option<ItemRates>,
@@ -104,6 +109,8 @@ impl Job {
             stream: None,
             task: None,
             ordering: None,
+            keeps_input: false,
+            granted: OnceLock::new(),
             unmerged: None,
             admitted_under: None,
             trigger_parameters: None,

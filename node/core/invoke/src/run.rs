@@ -134,6 +134,8 @@ pub(crate) struct Findings {
     notes: Vec<String>,
     /// Set from the beginning of an attempt until the action is sent its arguments.
     is_starting: bool,
+    /// The work was no longer this node's when its container was ready.
+    is_withheld: bool,
 }
 
 impl Findings {
@@ -172,6 +174,7 @@ impl Used {
             origin: ErrorOrigin::Returned,
             notes: Vec::new(),
             is_starting: false,
+            is_withheld: false,
         },
         log_limit: ByteSize(0),
         is_killed: false,
@@ -182,6 +185,11 @@ impl Used {
     /// Whether the activation has failed before the action got its arguments.
     pub fn has_failed_to_start(&self) -> bool {
         self.findings.is_starting && !self.is_killed
+    }
+
+    /// Whether the action has not got the work, because its shard has ended or reassigned it.
+    pub fn is_withheld(&self) -> bool {
+        self.findings.is_withheld
     }
 }
 
@@ -375,6 +383,13 @@ async fn attempt(
         Box::pin(care::begin(context, work, action, lease)).await;
     }
 
+    if let Some(start) = job.granted.get()
+        && !context.starts.confirm(*start).await
+    {
+        findings.is_withheld = true;
+        let response = failure(ActivationStatus::WhiskError, messages::RESOURCE_PROVISION_ERROR);
+        return Attempt::Ran { response, times: Times::never_ran(work.received_ms, clock::unix_ms()), reusable: true };
+    }
     findings.is_starting = false;
     mask_call_keys(lease, &context.keys, api_key.as_deref(), &arguments);
     let _running = Running::begin(lease, work);

@@ -129,7 +129,7 @@ pub async fn next(groups: &Groups, node_name: &str) -> Result<SessionId, Session
 }
 
 /// This node's newest session in the local replica.
-fn newest(groups: &Groups) -> Option<NewestSession> {
+pub(super) fn newest(groups: &Groups) -> Option<NewestSession> {
     let all = groups.store().meta().sessions().unwrap_or_default();
     all.into_iter().find(|newest| newest.session.node == groups.node())
 }

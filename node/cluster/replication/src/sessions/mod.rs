@@ -32,6 +32,7 @@
 //! # Modules
 //!
 //! - [`lifecycle`] opens and closes this process's session.
+//! - [`confirmation`] checks that it is still open when started work reaches its code.
 //! - [`recovery`] fences ended sessions and assigns unowned work.
 //! - `backoff` wakes retries and delayed calls when they are due.
 //! - `takers` chooses the owners, and `delivery` tells them which work they own.
@@ -39,6 +40,7 @@
 //! - `unreachable` ends the session of a node that holds work and that the shard's leader cannot reach.
 
 mod backoff;
+pub mod confirmation;
 mod delivery;
 pub mod lifecycle;
 mod reclaim;

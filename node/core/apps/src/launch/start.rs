@@ -8,6 +8,7 @@ use protocol::{
     call::ActionCall,
 };
 use whisp_base::task;
+use whisp_cluster::sessions::confirmation::GrantedStart;
 use whisp_containers::{
     Lease, PoolId,
     app::{AppServer, Launch, OutputSink, Tee},
@@ -38,7 +39,7 @@ pub(crate) struct AppCommand<'a> {
     pub process: &'a str,
     /// A shell command.
     pub command: &'a str,
-    pub task: Option<ActivationId>,
+    pub task: Option<GrantedStart>,
     /// Gets the output too, and is dropped at its end.
     pub tee: Option<Tee>,
 }
@@ -111,7 +112,12 @@ impl Launcher {
         let AppCommand { process, command, task, tee } = command;
         let server = server_of(lease)?;
         let started = async {
-            let (launch, output) = self.prepare(work, action, lease, process, task).await?;
+            let (launch, output) = self.prepare(work, action, lease, process, task.map(|task| task.work.id)).await?;
+            if let Some(task) = task
+                && !context.starts.confirm(task).await
+            {
+                return Err(CreateError::Platform("the task's shard has ended it".to_owned()));
+            }
             server.start_command(&launch, command, output, tee).await
         };
         started.await.map_err(|error| start_failed(context, action, &server, error))?;

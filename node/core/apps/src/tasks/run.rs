@@ -142,7 +142,8 @@ impl TaskRun<'_> {
         }
         let work = ActionCall { init_env, ..self.job.work.clone() };
         let Task { process, command, .. } = self.task;
-        let command = AppCommand { process, command, task: Some(work.activation_id), tee: Some(self.output.tee()) };
+        let command =
+            AppCommand { process, command, task: self.job.granted.get().copied(), tee: Some(self.output.tee()) };
         self.launcher.start_command(&work, self.app, lease, command).await
     }
 

@@ -15,7 +15,7 @@ use raft_store::mistakes::{self, Mistake};
 use whisp_base::fair_permits::BudgetPermit;
 use whisp_cluster::{
     raft::{PROPOSE_TIMEOUT, ProposeError},
-    sessions::lifecycle::Waiting,
+    sessions::{confirmation::GrantedStart, lifecycle::Waiting},
 };
 use whisp_entities::{
     EntityError,
@@ -148,9 +148,15 @@ impl Backlog {
         }
         let work = NewWork { if_lost, ..self.new_work(job, Some(action), terms, true) };
         let accepted = async {
-            let op =
-                accept_op(job, work, groups.session().ok_or(ProposeError::Stopped)?, self.backlog_limit(terms, true));
-            groups.propose_shard(groups.shard_of(&job.work.namespace), op).await
+            let (session, shard) =
+                (groups.session().ok_or(ProposeError::Stopped)?, groups.shard_of(&job.work.namespace));
+            let reply =
+                groups.propose_shard(shard, accept_op(job, work, session, self.backlog_limit(terms, true))).await?;
+            if reply == ShardReply::Accepted {
+                // Its container may still be starting.
+                job.granted.get_or_init(|| GrantedStart { work: Waiting { id, shard, attempt: 0 }, session });
+            }
+            Ok::<_, ProposeError>(reply)
         };
         match accepted.await {
             // A duplicate is one that has its record by now.

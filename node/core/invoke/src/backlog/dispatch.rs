@@ -6,7 +6,7 @@ use protocol::{NodeId, activation::Response, peer::invoke::RunOutcome, retry::Re
 use whisp_base::clock;
 use whisp_cluster::{
     raft::PROPOSE_TIMEOUT,
-    sessions::{lifecycle, lifecycle::Waiting},
+    sessions::{confirmation::GrantedStart, lifecycle, lifecycle::Waiting},
 };
 use whisp_containers::{
     AcquireError, Lease, PoolId,
@@ -212,7 +212,8 @@ impl Dispatcher {
                 Effect::Run(action, session) => {
                     let held = self.held.expect("the machine runs only work that was just seen to hold a container");
                     self.owned.claim.begins();
-                    let job = Job { unmerged: None, ..self.job };
+                    let granted = GrantedStart { work: self.owned.waiting, session: session.id }.into();
+                    let job = Job { unmerged: None, granted, ..self.job };
                     return Some(Started { job, action, held, claim: self.owned.claim, session });
                 }
                 Effect::End(rejection, session) => {

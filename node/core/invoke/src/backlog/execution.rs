@@ -60,6 +60,9 @@ impl Backlog {
                         ran = run::run(&self.context, &self.scheduler.shortages, &job, &action, lease) => ran,
                         never = items::cancel_when_stopped(&self.context, &job) => match never {},
                     };
+                    if ran.used.is_withheld() {
+                        return tracing::warn!(activation_id = %id, "activation not begun: its shard has ended or reassigned it");
+                    }
                     ran.into_record(&self.context, &job, &action, Recipient::Record).await
                 }
             };
