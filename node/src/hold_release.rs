@@ -114,9 +114,11 @@ impl HoldController {
             pause = DELAYED_POLL_INTERVAL.min(2 * pause);
         }
         // Started work does not tell its version, and needs it for a retry or a conductor's next step. A binding
-        // changes only the package in an action's name.
+        // changes only the package in an action's name, and any flow may enclose a composition.
         let mut active = work.active().await?;
-        active.retain(|call| call.root.name.rsplit('/').next() == Some(hold.action.name.as_str()));
+        active.retain(|call| {
+            call.root.name.rsplit('/').next() == Some(hold.action.name.as_str()) || call.root.name != call.current.name
+        });
         for call in active {
             let query = ActiveQuery { namespace: namespace.clone(), id: Some(call.root.id), name: None, limit: 1 };
             while !self.invoker.active(query.clone()).await?.is_empty() {

@@ -38,10 +38,6 @@ impl<'a> Assessment<'a> {
         self.effects.keys().any(|name| self.is_removed(name) && matches!(self.kind(name), Kind::Action | Kind::Package))
     }
 
-    pub fn changes_conductors(&self) -> bool {
-        self.effects.keys().any(|name| matches!(self.inventory.form(name), Some(Form::Conductor)))
-    }
-
     pub fn dependents(&self, work: &Work) -> Vec<Dependent> {
         let mut found = self.of_work(work);
         found.extend(self.of_references());
@@ -106,29 +102,18 @@ impl<'a> Assessment<'a> {
         for actions in &work.maps {
             add(actions.iter().flat_map(|name| self.obstacles_of_call(name)).collect(), Reason::Maps, "", 1);
         }
-        let mut conducted = BTreeMap::<&str, u64>::new();
         for active in &work.active {
             let (name, is_running) = (&*active.root.name, matches!(active.state, ActiveState::Running { .. }));
             let has_step = active.root.name != active.current.name;
             match self.inventory.resolve(name) {
-                Some((home, Form::Conductor)) => {
-                    *conducted.entry(home).or_default() += 1;
-                    add(self.obstacles_of_flow(active), Reason::Flows, name, 1);
-                }
+                Some((_, Form::Conductor)) => add(self.obstacles_of_flow(active), Reason::Flows, name, 1),
                 _ if has_step => add(self.obstacles_of_flow(active), Reason::Flows, name, 1),
                 // A running call of a function ends as usual, but a task ends with its app.
                 Some((_, Form::Function)) | None if is_running => {}
                 _ => add(self.obstacles_of_call(name), Reason::WaitingCalls, name, 1),
             }
         }
-        conducted.retain(|name, _| self.effects.get(name) == Some(&Effect::Replace));
-        let updated = conducted.into_iter().map(|(name, count)| {
-            let text = format!("{} will continue with the new version", counted(count, "running composition"));
-            Dependent::note(Kind::Action, name, Reason::Flows, text).with_count(count)
-        });
-        let doomed =
-            doomed.into_iter().map(|((name, reason, called), count)| self.describe(name, reason, &called, count));
-        doomed.chain(updated).collect()
+        doomed.into_iter().map(|((name, reason, called), count)| self.describe(name, reason, &called, count)).collect()
     }
 
     fn describe(&self, name: &str, reason: Reason, called: &str, count: u64) -> Dependent {

@@ -44,14 +44,7 @@ impl ChangeCheck<'_> {
         self.entities.up_to_date().await?;
         let inventory = self.inventory().await?;
         let assessment = Assessment::new(&inventory, query);
-        let work = if assessment.removes_actions() {
-            self.work().all().await?
-        } else if assessment.changes_conductors() {
-            // The answer is only worth telling, so a failure must not hold up an update.
-            Work { active: self.work().active().await.unwrap_or_default(), ..Work::default() }
-        } else {
-            Work::default()
-        };
+        let work = if assessment.removes_actions() { self.work().all().await? } else { Work::default() };
         let mut found = assessment.dependents(&work);
         let reads: Vec<_> = query.changes.iter().map(|change| self.of_parts(change, &inventory)).collect();
         let of_parts: Vec<Option<Dependent>> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;

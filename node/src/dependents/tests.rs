@@ -84,9 +84,7 @@ fn an_update_loses_nothing() {
     for work in [delayed("ship"), active("ship", "ship", ActiveState::Queued), active("order", "charge", RUNNING)] {
         assert_eq!(assess(None, &[("ship", Replace), ("order", Replace)], &work), (Vec::new(), Vec::new()));
     }
-    let (losses, notes) = assess(None, &[("saga", Replace)], &active("saga", "charge", RUNNING));
-    assert_eq!(losses, NOTHING);
-    assert_eq!(notes, ["action saga: 1 running composition will continue with the new version"]);
+    assert_eq!(assess(None, &[("saga", Replace)], &active("saga", "charge", RUNNING)), (Vec::new(), Vec::new()));
 }
 
 #[test]

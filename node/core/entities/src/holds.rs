@@ -29,7 +29,7 @@ use raft_store::{
 use whisp_base::task::boxed;
 
 pub use self::calls::is_for_calls;
-pub(crate) use self::calls::{RecentHolds, plan_withdrawal};
+pub(crate) use self::calls::{RecentHolds, plan_for_compositions, plan_withdrawal};
 use crate::{
     DiskUse, Entities, EntityError, Source, resolved::ResolvedAction, transactions::unchanged, versions::read_copy,
 };

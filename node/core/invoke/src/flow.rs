@@ -7,6 +7,7 @@
 //! Source: apache/openwhisk `SequenceActions.scala`, `PrimitiveActions.scala`.
 
 mod conductor;
+pub(crate) mod conductor_version;
 mod frame;
 mod outside;
 mod passed_error;
@@ -38,7 +39,7 @@ pub(crate) use self::{
     frame::state_bytes,
     outside::OutsideNames,
     passed_error::PassedError,
-    redrive::{reopen, reroute_conductor},
+    redrive::{release_conductor, reopen, reroute_conductor},
     steps::{KnownStep, connecting_first_steps, known_steps},
 };
 use crate::job::{self, Job, by_same_caller, failure};
@@ -161,6 +162,7 @@ pub(crate) async fn resume(
         // A conductor must not handle this like the failure of a component.
         return abort(flow, &record.response);
     }
+    conductor_version::hold(&mut flow, record);
     let of_step = OutsideNames::take(work, &mut flow);
     let outside = if awaits_conductor(&flow) { of_step } else { of_step.after_component() };
     let may_pass_error = record.response.status != ActivationStatus::Success || awaits_conductor(&flow);
@@ -230,7 +232,8 @@ async fn resolve(
 ) -> Result<Arc<ResolvedAction>, EntityError> {
     let record = &flow.top.record;
     let action = if awaits_conductor(flow) {
-        let conductor = entities.resolve_conductor(&record.namespace, name, record).await?;
+        let current = entities.resolve_conductor(&record.namespace, name, record).await?;
+        let conductor = conductor_version::held_or(entities, flow, name, current).await?;
         Some(conductor).filter(|it| it.action_type != ActionType::Sequence).ok_or_else(EntityError::missing)?
     } else {
         entities.resolve(&record.namespace, name).await?.routed()

@@ -50,6 +50,7 @@ pub(crate) use self::{
 use crate::{
     api_key,
     context::{ActiveGuard, Context},
+    flow::conductor_version,
     grants::Running,
     job::{Job, failure},
     shortage::{Shortages, no_container},
@@ -106,6 +107,10 @@ impl Ran {
         let cause = used.findings.cause.take().filter(|_| record.response.status != ActivationStatus::Success);
         if recipient == Recipient::Record {
             large_result::fail_if_unstorable(&mut record);
+            retry_marks::mark(&mut record, job.flow.as_deref(), used.findings.origin);
+        }
+        if let Some(position) = &job.flow {
+            conductor_version::note_run(position, action, &mut record);
         }
         if job.responder.is_some() || web::has_visitor(job.flow.as_deref()) {
             web::mark_run(&mut record, action.action.exec.kind(), used.findings.origin, cause.as_deref());

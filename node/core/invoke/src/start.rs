@@ -17,9 +17,10 @@ use protocol::{
 use raft_store::mistakes::{self, Mistake};
 use whisp_base::clock;
 use whisp_entities::{
-    EntityError,
+    Entities, EntityError,
     auth::{FeedAccess, Standing},
     check_action_limits,
+    resolve::invoked_name,
     resolved::{ActionType, ResolvedAction},
 };
 
@@ -82,7 +83,7 @@ impl Facts {
             Some(position) if job.is_unresolved() => flow::resolve_again(entities, work, position)
                 .await
                 .map_err(|error| flow::unresolved_response(position, &work.action, &error)),
-            _ => match job.action(entities).await {
+            _ => match version_of(entities, job).await {
                 Ok(action) => {
                     action.ok_or_else(|| failure(ActivationStatus::ApplicationError, messages::ACTION_REMOVED))
                 }
@@ -118,6 +119,17 @@ impl Facts {
             Err(error) => (Standing::Active, Err(unreadable(&job.work, &error))),
         };
         Self { caller, feed_access, may_read_parameters: reads_parameters(feed_access), action, limits }
+    }
+}
+
+/// [`Job::action`], or the version of a conductor that its composition holds.
+async fn version_of(entities: &Entities, job: &Job) -> Result<Option<Arc<ResolvedAction>>, EntityError> {
+    match (&job.flow, job.action(entities).await?) {
+        (Some(position), Some(current)) if flow::awaits_conductor(position) => {
+            let name = invoked_name(&job.work.action, job.work.binding.as_ref());
+            Box::pin(flow::conductor_version::held_or(entities, position, &name, current)).await.map(Some)
+        }
+        (_, action) => Ok(action),
     }
 }
 
@@ -198,6 +210,10 @@ pub(crate) fn decide(job: &mut Job, facts: Facts) -> Verdict {
     };
     if job.is_unresolved() && !expands {
         flow::bind_step(job, &action);
+    }
+    if is_conducting && action.call_version().is_pinned() {
+        // A peer must run the held version too.
+        job.work.version = action.call_version();
     }
     if let Some(unmerged) = &mut job.unmerged
         && let Err(error) = unmerged.merge(&mut job.work, &action, expands)

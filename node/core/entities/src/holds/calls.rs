@@ -1,4 +1,5 @@
-//! Retains a version for the calls that name it, so that no update deletes it while they wait.
+//! Retains a version for the calls that name it, so that no update deletes it while they wait. An update holds a conductor
+//! in the same way, for the compositions that have begun with it.
 //!
 //! All such calls share one hold. A node takes it again for a call unless it has done so within [`RENEWAL_INTERVAL`]. The
 //! hold is released no earlier than a minute after it was last taken, and by then the shard has every call that relies
@@ -9,7 +10,10 @@ use std::time::Duration;
 use protocol::{
     ActivationId, ErrorCode, FullyQualifiedName, Revision,
     command::{Condition, MetaKey, MetaOp},
-    entity::history::{archive_keys, archive_prefix},
+    entity::{
+        Action,
+        history::{archive_keys, archive_prefix},
+    },
     hold::HoldKey,
     level::FeatureLevel,
 };
@@ -18,7 +22,7 @@ use tokio::time::Instant;
 use whisp_base::task::boxed;
 
 use super::{VersionHolds, list, plan_copy};
-use crate::{DiskUse, EntityError, cache::ReadCache, transactions::unchanged, versions::Selector};
+use crate::{DiskUse, Entities, EntityError, cache::ReadCache, transactions::unchanged, versions::Selector};
 
 /// A leader of an earlier release would look for a map, and release the hold.
 const LEVEL: FeatureLevel = FeatureLevel::V8;
@@ -71,6 +75,16 @@ impl VersionHolds {
         let text = format!("The action has no version {}.", Selector::Revision(revision));
         Err(EntityError::refused(ErrorCode::NotFound, text))
     }
+}
+
+/// The ops with which an update holds the `replaced` version, if that is a conductor. They must precede its replacement.
+pub(crate) fn plan_for_compositions(entities: &Entities, (revision, replaced): &(Revision, Action)) -> Vec<MetaOp> {
+    if !replaced.is_conductor() || !entities.0.groups.has_level(LEVEL) {
+        return Vec::new();
+    }
+    let name = replaced.fqn();
+    let current = [MetaKey::Entity(name.clone()), MetaKey::Code(name.clone())];
+    plan_copy(&HoldKey { action: name, revision: *revision, map: CALLS }, current, Vec::new()).ops
 }
 
 /// The ops that end the calls' holds on the versions of `name` that are `withdrawn`. Blocks on the store.

@@ -22,7 +22,7 @@ use super::{
     rollback::RolledBack,
 };
 use crate::{
-    DiskUse, Entities, EntityError, Source,
+    DiskUse, Entities, EntityError, Source, holds,
     rollouts::{Delivery, machine::RolloutState},
     sequences::Missing,
 };
@@ -133,10 +133,11 @@ impl Entities {
     pub(crate) fn plan_update(
         &self,
         mut edit: HistoryEdit,
-        (revision, current): &(Revision, Action),
+        stored: &(Revision, Action),
         new: &Action,
         delivery: &Delivery,
     ) -> Result<MetaTxn, EntityError> {
+        let (revision, current) = stored;
         let replaced = VersionId { revision: *revision, version: current.version };
         if !edit.is_unpromoted(current) {
             edit.archive(replaced);
@@ -164,7 +165,9 @@ impl Entities {
             }
         }
         Upkeep { entities: self, replaced, current, new }.run(&mut edit)?;
-        Ok(edit.into_txn_for(new, Retention::of(self, new).count()))
+        let mut txn = edit.into_txn_for(new, Retention::of(self, new).count());
+        txn.ops.extend(holds::plan_for_compositions(self, stored));
+        Ok(txn)
     }
 
     /// Checks that no version which gets invocations at `weight` is a cyclic or overlong sequence. Its components may

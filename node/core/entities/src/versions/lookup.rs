@@ -204,8 +204,8 @@ impl Entities {
         Ok(Some(Arc::new(ResolvedAction { is_pinned: true, ..Arc::unwrap_or_clone(action) })))
     }
 
-    /// The conductor `name` for the next step of the composition with this `record`. A conductor's state suits only
-    /// the version that wrote it, so the composition keeps its pin or its side of a canary.
+    /// The conductor `name` for the next step of the composition with this `record`. The composition keeps its pin or its
+    /// side of a canary.
     pub async fn resolve_conductor(
         &self,
         caller: &EntityName,

@@ -12,6 +12,8 @@ use whisp_entities::{
     versions::{CANARY_ANNOTATION, PINNED_ANNOTATION},
 };
 
+use super::conductor_version;
+
 /// The flows of `ended` that failed with its step, under new ids. `None` if the step's failure went to a conductor.
 ///
 /// A composition that was told of the failure has already continued, so it and the flows around it are left out.
@@ -47,13 +49,27 @@ pub(crate) fn reopen(ended: Flow, letter: &DeadLetter, now_ms: u64) -> Option<Fl
     Some(Flow { top: frames.pop()?, outer: frames, steps: ended.steps, blocking: false })
 }
 
+/// If the step of `flow` is a run of its conductor, ends the hold on its version, because the redrive may follow a fix.
+/// Returns false for any other step, and if the caller chose the version.
+pub(crate) fn release_conductor(flow: &mut Flow) -> bool {
+    let is_routed = is_routed_conductor(flow);
+    if is_routed {
+        flow.top.record.annotations.remove(conductor_version::ANNOTATION);
+    }
+    is_routed
+}
+
 /// If the step of `flow` is a run of its conductor, makes `action` the version of that run and the later ones, unless
 /// the caller chose a version.
 pub(crate) fn reroute_conductor(flow: &mut Flow, action: &ResolvedAction) {
-    if super::awaits_conductor(flow) && flow.top.record.annotations.get(PINNED_ANNOTATION).is_none() {
+    if is_routed_conductor(flow) {
         let record = &mut flow.top.record;
         record.version = action.action.version;
         record.annotations.remove(CANARY_ANNOTATION);
         record.annotations.0.extend(action.version_annotation());
     }
+}
+
+fn is_routed_conductor(flow: &Flow) -> bool {
+    super::awaits_conductor(flow) && flow.top.record.annotations.get(PINNED_ANNOTATION).is_none()
 }

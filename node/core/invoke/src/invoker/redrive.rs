@@ -130,6 +130,11 @@ impl Invoker {
 
     /// Chooses the version of `work` as for a new call, if its namespace may still invoke it.
     async fn choose_version(&self, work: &mut Work) -> Result<(), RedriveError> {
+        if work.flow.as_mut().is_some_and(|position| flow::release_conductor(Arc::make_mut(position)))
+            && let Version::Pinned(revision) = work.version
+        {
+            work.version = Version::Routed(revision);
+        }
         let (entities, caller) = (&self.0.context.entities, &work.caller.namespace);
         let name = invoked_name(&work.action, work.binding.as_ref());
         let action = entities.resolve(caller, &name).await.map_err(missing(RedriveError::ActionGone, &name))?;
