@@ -39,6 +39,7 @@ pub mod incident;
 pub mod json;
 pub mod kv;
 pub mod large_file;
+pub mod letter_share;
 pub mod level;
 pub mod limits;
 pub mod map;

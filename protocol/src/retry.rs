@@ -17,6 +17,12 @@ pub mod annotation {
     pub const NEXT_ATTEMPT: &str = "nextAttempt";
     /// The id of the dead letter that this last attempt left.
     pub const DEAD_LETTER: &str = "deadLetter";
+    /// Replaces [`DEAD_LETTER`] if the function's share was full: the number of letters that it has dropped.
+    pub const DROPPED_LETTERS: &str = "droppedLetters";
+    /// Marks an error that is the outcome of its work, which is therefore neither retried nor made a dead letter.
+    pub const FINAL_ERROR: &str = "finalError";
+    /// The milliseconds that the error asks the next attempt to wait.
+    pub const RETRY_AFTER: &str = "retryAfter";
     /// The id of the dead letter whose redrive this attempt belongs to.
     pub const REDRIVE_OF: &str = "redriveOf";
     /// Marks the record of work that is never retried: its caller got an error instead of 202, or `final` refused it.
@@ -67,21 +73,30 @@ impl RetryPolicy {
     pub const MAX_RETRIES: u32 = 100;
     /// The doubling stops at one hour.
     pub const MAX_DELAY_MS: u64 = 3_600_000;
+    /// An error can ask for a delay of at most a day.
+    pub const MAX_REQUESTED_DELAY_MS: u64 = 24 * Self::MAX_DELAY_MS;
+    /// The policy of work that runs once.
+    pub const ONCE: Self = Self { max: 0, backoff_ms: 0 };
 
     /// The id of the attempt that follows `failed`, which was attempt `number`. The time in the id is when it is due.
+    pub fn next_attempt(&self, failed: ActivationId, number: u32, now_ms: u64) -> ActivationId {
+        let factor = 2u64.saturating_pow(number.saturating_sub(1));
+        Self::attempt_after(failed, self.backoff_ms.saturating_mul(factor).min(Self::MAX_DELAY_MS), now_ms)
+    }
+
+    /// The id of the attempt that follows `failed` after `delay_ms`.
     ///
     /// The random bits of `failed` seed the new id and a jitter of up to 10%, so that all replicas agree on both.
-    pub fn next_attempt(&self, failed: ActivationId, number: u32, now_ms: u64) -> ActivationId {
+    pub fn attempt_after(failed: ActivationId, delay_ms: u64, now_ms: u64) -> ActivationId {
         let bits = u128::from_be_bytes(*failed.as_bytes());
         let random = ((bits & RANDOM) + STEP) & RANDOM;
-        let factor = 2u64.saturating_pow(number.saturating_sub(1));
-        let delay_ms = self.backoff_ms.saturating_mul(factor).min(Self::MAX_DELAY_MS);
+        let delay_ms = delay_ms.min(Self::MAX_REQUESTED_DELAY_MS);
         let due_ms = now_ms.saturating_add(delay_ms + random as u64 % (delay_ms / 10 + 1));
         ActivationId::from_bytes(((u128::from(due_ms) << 80) | (bits & KEPT) | random).to_be_bytes())
     }
 }
 
-/// The size of a namespace's dead letters, or its limit.
+/// The size of some dead letters, or their limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterSize {
     pub count: u64,
@@ -92,23 +107,36 @@ impl DeadLetterSize {
     pub const fn reaches(&self, limit: &Self) -> bool {
         self.count >= limit.count || self.bytes >= limit.bytes
     }
+
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self { count: self.count + other.count, bytes: self.bytes + other.bytes }
+    }
+
+    #[must_use]
+    pub const fn minus(self, other: Self) -> Self {
+        Self { count: self.count.saturating_sub(other.count), bytes: self.bytes.saturating_sub(other.bytes) }
+    }
 }
 
-/// What `apply` does with new work while the namespace's dead letters are at their limit.
+/// What `apply` does with new work while its [share](crate::letter_share) of the dead letters is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WhenFull {
     /// Refuses the op, unless it only continues an accepted flow.
     Refuse,
     /// Accepts the work without its policy. For the steps of an [unconfirmed](annotation::UNCONFIRMED) flow.
     RunOnce,
+    /// For work without a policy that keeps its input, from feature level 8. If it fails, it gets no dead letter. A flow
+    /// that `may_retry_later` is also refused while its letters with retries are at their limit.
+    DropLetter { may_retry_later: bool },
 }
 
-/// The terms on which a shard accepts retryable work.
+/// The terms on which a shard accepts work that may become a dead letter.
 ///
 /// They are a field of the work's envelope, or below feature level 3 a header of its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryTerms {
-    /// `None` for the start of a flow, which is not retried itself but may reach a step that is.
+    /// `None` for work that is not retried itself. It may be the start of a flow that reaches a step that is.
     pub policy: Option<RetryPolicy>,
     pub limit: DeadLetterSize,
     pub when_full: WhenFull,
@@ -118,10 +146,20 @@ pub struct RetryTerms {
 const HEADER_TAG: u8 = 0x81;
 
 impl RetryTerms {
+    /// Whether the work leaves a dead letter if it fails, and so is stored as its caller sent it.
+    pub const fn keeps_input(&self) -> bool {
+        self.policy.is_some() || matches!(self.when_full, WhenFull::DropLetter { .. })
+    }
+
+    /// Whether a full share of letters with retries refuses the work.
+    pub const fn is_refused_when_full(&self) -> bool {
+        matches!(self.when_full, WhenFull::Refuse | WhenFull::DropLetter { may_retry_later: true })
+    }
+
     /// `work`, an encoded [`StoredWork`](crate::work::StoredWork), with these terms as its header.
     pub fn attach(&self, work: &[u8]) -> Vec<u8> {
         let mut bytes = codec::encode_behind(2, self);
-        // The terms are a few numbers, 34 bytes at most.
+        // The terms are a few numbers, 35 bytes at most.
         let length = (bytes.len() - 2) as u8;
         bytes[..2].copy_from_slice(&[HEADER_TAG, length]);
         bytes.extend_from_slice(work);
@@ -170,6 +208,11 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     pub const MAX_ERROR_BYTES: usize = 1024;
+
+    /// What the letter counts against the limits.
+    pub const fn size(&self) -> DeadLetterSize {
+        DeadLetterSize { count: 1, bytes: self.bytes }
+    }
 }
 
 /// Every op is safe to repeat.
@@ -218,6 +261,8 @@ pub enum RetryReply {
     },
     Purged,
     NoDeadLetter,
+    /// A [`DropBefore`](crate::command::ShardOp::DropBefore) has left expired letters for its repeat. From feature level 8.
+    MoreExpired,
 }
 
 /// A page of a namespace's dead letters, in the order of their ids.

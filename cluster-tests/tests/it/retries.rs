@@ -5,12 +5,14 @@ pub(crate) mod arguments;
 mod blocking_flows;
 mod dead_letters;
 mod durability;
+mod failed_jobs;
 pub(crate) mod fixture;
 mod interactions;
+mod outcomes;
 pub(crate) mod tasks;
 
 use cluster_tests::client::{annotation, logs, rule_activations};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::fixture::{TIMEOUT, attempts, dead_letter, put, put_failing, redrive, result, start};
 
@@ -68,7 +70,7 @@ fn invocations_and_rules_are_retried_with_linked_records() {
 }
 
 #[test]
-fn a_redriven_step_continues_its_sequences_but_not_a_composition() {
+fn a_redriven_step_continues_its_sequences_and_a_conductor_handles_its_own() {
     let node = start("");
     let api = node.api();
     let once_more = json!({ "max": 1, "backoff": "1ms" });
@@ -87,7 +89,8 @@ fn a_redriven_step_continues_its_sequences_but_not_a_composition() {
     let inner = api.record(logs(&outer)[0], TIMEOUT);
     let letter = api.get("/dead-letters").expect(200)[0].take();
     assert_eq!([&letter["cause"], &letter["attempts"]], [&inner["activationId"], &json!(2)]);
-    assert_eq!([&letter["lastAttempt"], &letter["payloadOmitted"]], [logs(&inner)[1], "encrypted"]);
+    assert_eq!([&letter["lastAttempt"], &letter["flow"]], [logs(&inner)[1], "outer"]);
+    assert_eq!(letter["payload"], json!({ "n": 1, "first": true }));
 
     put(&api, "middle", json!(null), json!({ "middle": true }));
     let resumed = api.record(&redrive(&api, letter["activationId"].as_str().unwrap()), TIMEOUT);
@@ -99,18 +102,17 @@ fn a_redriven_step_continues_its_sequences_but_not_a_composition() {
 
     // This conductor returns its arguments: first a continuation, and then the component's error.
     put_failing(&api, "component", once_more);
-    let conductor = json!([{ "key": "conductor", "value": true }]);
+    let conductor = json!([{ "key": "conductor", "value": true }, { "key": "retry", "value": { "max": 1 } }]);
     api.put(
         "/actions/conductor",
         &json!({ "exec": { "kind": "nodejs:20", "code": "echo" }, "annotations": conductor }),
     )
     .expect(200);
     let composition = api.fire("conductor", &json!({ "action": "component", "params": { "n": 2 } }));
-    assert_eq!(logs(&api.record(&composition, TIMEOUT)).len(), 3);
-    let letter = api.get("/dead-letters").expect(200)[0].take();
-    put(&api, "component", json!(null), json!({}));
-    let alone = api.record(&redrive(&api, letter["activationId"].as_str().unwrap()), TIMEOUT);
-    assert_eq!([&alone["name"], &result(&alone)], [&json!("component"), &json!({ "n": 2 })]);
+    let composition = api.record(&composition, TIMEOUT);
+    let attempts = logs(&composition).into_iter().map(|id| annotation(&api.record(id, TIMEOUT), "attempt").cloned());
+    assert_eq!(attempts.collect::<Value>(), json!([1, 2, 1]));
+    assert_eq!(api.get("/dead-letters").expect(200), json!([]));
 }
 
 #[test]

@@ -277,7 +277,7 @@ fn the_headers_of_a_dead_letter_reach_its_redrive_but_not_the_disk() {
     for text in [TOKEN, PASSWORD] {
         assert_eq!(files_with(&node.data_dir(), text), Vec::<String>::new(), "{text} is on the disk");
     }
-    assert_eq!(sealed["payloadOmitted"], "encrypted");
+    assert_eq!(sealed["payload"], json!({ "n": 1 }));
 
     node.start_again();
     let api = node.api();

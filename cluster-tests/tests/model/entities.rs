@@ -52,6 +52,8 @@ pub enum Choice {
     Open,
     Drawn(Index),
     Pinned(Index),
+    /// That of a conductor's first run, unless the action has been deleted since.
+    Held(Index),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -64,7 +66,7 @@ pub enum Unresolved {
 impl Choice {
     /// The choice of work that has just resolved to `version`.
     pub fn or_drawn(self, version: &Version) -> Self {
-        if matches!(self, Self::Pinned(_)) { self } else { Self::Drawn(version.revision) }
+        if matches!(self, Self::Pinned(_) | Self::Held(_)) { self } else { Self::Drawn(version.revision) }
     }
 }
 
@@ -82,12 +84,12 @@ impl Entities {
             return Err(Unresolved::Forbidden);
         }
         let action = self.action(target).ok_or(Unresolved::Missing)?;
+        let exactly = |revision| action.versions().chain(&action.replaced).find(|version| version.revision == revision);
         match (choice, &action.canary) {
-            (Choice::Pinned(revision), _) => action
-                .versions()
-                .chain(&action.replaced)
-                .find(|version| version.revision == revision)
-                .ok_or(Unresolved::Missing),
+            (Choice::Pinned(revision), _) => exactly(revision).ok_or(Unresolved::Missing),
+            (Choice::Held(revision), _) => {
+                exactly(revision).map_or_else(|| self.resolve(target, Choice::Drawn(revision)), Ok)
+            }
             (_, None) => Ok(&action.current),
             (_, Some(canary)) if canary.weight == Weight::Zero => Ok(&canary.stable),
             (Choice::Drawn(revision), Some(canary)) if revision != action.current.revision => Ok(&canary.stable),
@@ -97,7 +99,8 @@ impl Entities {
 
     /// [`Self::resolve`] for new work, which cannot name a version that has left the history.
     pub fn resolve_anew(&self, target: Target, choice: Choice) -> Result<&Version, Unresolved> {
-        let version = self.resolve(target, choice)?;
+        let version =
+            self.resolve(target, if let Choice::Held(revision) = choice { Choice::Drawn(revision) } else { choice })?;
         self.action(target).and_then(|action| action.versions().find(|one| *one == version)).ok_or(Unresolved::Missing)
     }
 

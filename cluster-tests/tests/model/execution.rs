@@ -25,6 +25,8 @@ pub struct Execution {
     pub has_orphans: bool,
     /// The work waits for earlier work with its ordering key, or was cancelled while it did.
     pub is_blocked: bool,
+    /// No caller waits, so a failure leaves a dead letter even without retries.
+    pub keeps_input: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -106,6 +108,7 @@ pub struct DeadLetter {
     pub step: Step,
     /// The flows that a redrive continues.
     flows: Vec<Flow>,
+    keeps_input: bool,
 }
 
 /// What the progress of work depends on.
@@ -126,22 +129,22 @@ impl Execution {
         dead_letters: Vec::new(),
         has_orphans: false,
         is_blocked: false,
+        keeps_input: true,
     };
 
-    pub fn invoke(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
-        let mut execution = Self::EMPTY;
+    pub fn invoke_blocking(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
+        let mut execution = Self { keeps_input: false, ..Self::EMPTY };
         execution.call(entities, target, choice, payload);
         execution
     }
 
-    /// A rule's activation gets the parameters that are stored when it starts.
-    pub fn fire(entities: &Entities, target: Target, payload: Arguments) -> Self {
-        let mut execution = Self::invoke(entities, target, Choice::Open, payload.clone());
-        if let State::Queued(step) = &mut execution.state
-            && !target.is_flow()
-        {
-            step.arguments = payload;
-        }
+    pub fn ordered_blocking(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
+        Self { keeps_input: false, ..Self::ordered(entities, target, choice, payload) }
+    }
+
+    pub fn invoke(entities: &Entities, target: Target, choice: Choice, payload: Arguments) -> Self {
+        let mut execution = Self::EMPTY;
+        execution.call(entities, target, choice, payload);
         execution
     }
 
@@ -172,7 +175,7 @@ impl Execution {
         if step.is_conductor_run() {
             flows.last_mut().expect("a composition").position = Position::InConductor(step.choice);
         }
-        Self { state: State::Queued(step), flows, ..Self::EMPTY }
+        Self { state: State::Queued(step), flows, keeps_input: letter.keeps_input, ..Self::EMPTY }
     }
 
     /// Every execution that can result when the work runs until it ends or must wait. The first is the one in which the
@@ -290,9 +293,12 @@ impl Execution {
 
     fn accept(&mut self, entities: &Entities, mut step: Step) {
         let Ok(version) = entities.resolve(step.target, step.choice) else {
-            // Under a retry policy, an action that cannot be resolved is a step that fails.
+            // If that leads to a retry or a dead letter, an action that cannot be resolved is a step that fails.
+            let leaves_letter =
+                self.keeps_input && !self.flows.is_empty() && !self.flows.iter().any(Flow::is_in_component);
             match step.retry {
                 Some(_) => self.state = State::Queued(step),
+                None if leaves_letter => self.state = State::Queued(step),
                 None if step.is_conductor_run() => {
                     self.continue_flow(entities, Outcome::InternalError);
                 }
@@ -306,7 +312,7 @@ impl Execution {
         }
         step.retry = version.definition.retry.or(step.retry);
         let parameters = entities.parameters(step.target, version);
-        if step.retry.is_none() {
+        if step.retry.is_none() && !self.keeps_input {
             step.arguments = parameters.into_iter().chain(step.arguments).collect();
         }
         self.state = State::Queued(step);
@@ -335,6 +341,10 @@ impl Execution {
             merged.insert(SECRET.to_owned(), secret_value(entities.secrets[&step.target.namespace()]).into());
         }
         let fails = version.definition.body == Body::Fail || merged.contains_key("error");
+        if step.is_conductor_run() && !matches!(step.choice, Choice::Pinned(_) | Choice::Held(_)) {
+            self.flows.last_mut().expect("a composition").position =
+                Position::InConductor(Choice::Held(version.revision));
+        }
         let outcome = if fails { Outcome::Failure } else { Outcome::Success(merged) };
         self.state = State::Running { step: step.clone(), code: version.code, outcome };
     }
@@ -343,26 +353,31 @@ impl Execution {
         self.record(step.target, code, outcome.clone());
         step.obstacles.clear();
         step.possible_draws.clear();
+        let has_conducted = step.is_conductor_run() && self.flows.last().is_some_and(|flow| flow.is_past_first_step);
+        let is_verdict = has_conducted && code.is_some() && outcome == Outcome::Failure;
+        let mut letter = None;
         match step.retry {
-            _ if matches!(outcome, Outcome::Success(_)) => {}
+            _ if is_verdict || matches!(outcome, Outcome::Success(_)) => {}
             Some(retry) if step.attempt <= retry.max => {
                 step.attempt += 1;
                 step.follows_record = outcome != Outcome::Unauthorized;
                 self.state = if retry.backoff == Backoff::Zero { State::Queued(step) } else { State::Backoff(step) };
                 return;
             }
-            Some(_) => {
+            None if !self.keeps_input => {}
+            _ => {
                 // A redrive does not continue a composition whose conductor was told of the failure.
                 let is_told = |flow: &Flow| outcome != Outcome::InternalError && flow.is_in_component();
                 let first = self.flows.iter().rposition(is_told).map_or(0, |composition| composition + 1);
                 let mut flows = self.flows[first..].to_vec();
                 // Flows within a composition follow its conductor's first run.
                 flows.iter_mut().for_each(|flow| flow.is_past_first_step |= first > 0);
-                self.dead_letters.push(DeadLetter { step, flows });
+                letter = Some(DeadLetter { step, flows, keeps_input: self.keeps_input });
             }
-            None => {}
         }
         self.continue_flow(entities, outcome);
+        // Work that goes on has passed the failure to a conductor.
+        self.dead_letters.extend(letter.filter(|_| self.state == State::Ended));
     }
 
     /// Passes the outcome of a step to the innermost flow.

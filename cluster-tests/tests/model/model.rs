@@ -194,7 +194,7 @@ impl Model {
                 );
             }
             Operation::InvokeBlocking(call, pin) => {
-                let mut execution = self.invocation(index, call, *pin).expect("the call is possible");
+                let mut execution = self.blocking_invocation(index, call, *pin).expect("the call is possible");
                 if let (503, State::Queued(step)) = (status, &mut execution.state) {
                     step.retry = None;
                 }
@@ -304,7 +304,7 @@ impl Model {
 
     fn rule_activation(&self, index: Index, call: &Call) -> Execution {
         match self.profile {
-            Profile::Unordered => Execution::fire(&self.entities, call.target, call.payload(index)),
+            Profile::Unordered => Execution::invoke(&self.entities, call.target, Choice::Open, call.payload(index)),
             Profile::Ordered => Execution::ordered(&self.entities, call.target, Choice::Open, call.payload(index)),
         }
     }
@@ -321,6 +321,12 @@ impl Model {
     /// The work that a call creates, if the caller can make it.
     fn invocation(&self, index: Index, call: &Call, pin: Option<u32>) -> Option<Execution> {
         self.execution(index, call, pin).filter(|_| self.user == User::Active)
+    }
+
+    fn blocking_invocation(&self, index: Index, call: &Call, pin: Option<u32>) -> Option<Execution> {
+        let accept = if call.key.is_some() { Execution::ordered_blocking } else { Execution::invoke_blocking };
+        self.invocation(index, call, pin)?;
+        Some(accept(&self.entities, call.target, self.choice(call, pin)?, call.payload(index)))
     }
 
     /// The work that a call creates, if its namespace can make it.
@@ -359,11 +365,11 @@ impl Model {
         [if may_be_full { when_full } else { &[] }, if may_have_room { with_room } else { &[] }].concat()
     }
 
-    /// How far a new call comes before it ends or must wait, if that is certain.
+    /// How far a new blocking call comes before it ends or must wait, if that is certain.
     fn predict(&self, call: &Call, pin: Option<u32>) -> Option<Execution> {
         let predecessors = self.predecessors(OrderingKey::of_call(call), Index::MAX);
         let conditions = self.conditions(Owner::User(self.generation), predecessors);
-        let mut executions = self.invocation(0, call, pin)?.advance(conditions);
+        let mut executions = self.blocking_invocation(0, call, pin)?.advance(conditions);
         executions.pop().filter(|_| executions.is_empty())
     }
 

@@ -1,4 +1,4 @@
-//! `[dead_letters]`: the limit of each namespace's dead letters.
+//! `[dead_letters]`: the limit of each function's dead letters.
 
 use protocol::retry::DeadLetterSize;
 use serde::Deserialize;

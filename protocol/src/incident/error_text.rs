@@ -4,7 +4,12 @@
 use std::sync::Arc;
 
 use super::{MAX_MESSAGE_BYTES, shorten};
-use crate::{Activation, RawJson, error_cause, json::Members};
+use crate::{
+    Activation, RawJson, error_cause,
+    json::Members,
+    map::FAILED_TO_START,
+    retry::annotation::{DROPPED_LETTERS, FINAL_ERROR, RETRY_AFTER},
+};
 
 /// A record's annotation: the start and end of each secret in its [`unmasked`] text, in bytes and ordered by start.
 pub const SECRETS_IN_ERROR: &str = "secretsInError";
@@ -37,7 +42,8 @@ pub fn masked(record: &Activation) -> Option<String> {
 
 /// Copies the marks and the cause of `step` to the record of a flow that has ended with its error.
 pub fn inherit_marks(flow: &mut Arc<Activation>, step: &Activation) {
-    for name in [SECRETS_IN_ERROR, error_cause::ANNOTATION, crate::map::FAILED_TO_START] {
+    for name in [SECRETS_IN_ERROR, error_cause::ANNOTATION, FAILED_TO_START, DROPPED_LETTERS, FINAL_ERROR, RETRY_AFTER]
+    {
         if let Some(value) = step.annotations.get(name).filter(|_| unmasked(flow) == unmasked(step)) {
             Arc::make_mut(flow).annotations.set(name, value.clone());
         }

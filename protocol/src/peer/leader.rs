@@ -14,6 +14,7 @@ use crate::{
     ids::{ActivationId, NodeId, ShardId},
     incident::{Incident, IncidentKey, NoticePage},
     kv,
+    letter_share::{Share, ShareUsage},
     map::query::{MapAnswer, MapQuery},
     names::EntityName,
     ordering::{
@@ -135,6 +136,10 @@ pub enum Query {
     Attempt { id: ActivationId },
     /// Answered with [`Found::Waiting`]. From feature level 8.
     Waiting(WaitingQuery),
+    /// Answered with [`Found::LetterShares`]. From feature level 8, like the next.
+    LetterShares { namespace: EntityName, letters: Vec<ActivationId> },
+    /// Answered with [`Found::ShareUsage`].
+    ShareUsage { namespace: EntityName },
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -179,6 +184,9 @@ pub enum Found {
     Calls(CallAnswer),
     Delayed(crate::delay::DelayedPage),
     Waiting(WaitingPage),
+    /// One for each dead letter asked for.
+    LetterShares(Vec<Option<Share>>),
+    ShareUsage(ShareUsage),
 }
 
 impl PeerCall for QueryShard {

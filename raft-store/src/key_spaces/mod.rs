@@ -21,6 +21,7 @@
 //! | `accepted.rs` | 0x21–0x26, 0x28–0x2a, 0x37, 0x7a, 0x7c, 0x7d | |
 //! | `feeds.rs` | 0x2b–0x2f | |
 //! | `retries.rs` | 0x30–0x33, 0x36, 0x7b | |
+//! | `letter_shares.rs` | 0x80–0x83 | |
 //! | `usage.rs` | 0x34, 0x35, 0x39 | |
 //! | `call_stats.rs` | 0x71–0x76 | |
 //! | `idempotency.rs` | 0x3a–0x3d | |
@@ -41,6 +42,7 @@ mod feeds;
 mod idempotency;
 mod incidents;
 mod kv;
+mod letter_shares;
 mod log;
 mod maps;
 mod meta;
@@ -59,6 +61,7 @@ pub use feeds::*;
 pub use idempotency::*;
 pub use incidents::*;
 pub use kv::*;
+pub use letter_shares::*;
 pub use log::*;
 pub use maps::*;
 pub use meta::*;

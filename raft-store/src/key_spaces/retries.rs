@@ -22,8 +22,15 @@ pub struct RetryState {
     pub due_ms: Option<u64>,
 }
 
+impl RetryState {
+    /// The state of the first attempt `id`.
+    pub const fn first(id: ActivationId, policy: RetryPolicy) -> Self {
+        Self { policy, first: id, number: 1, redrive_of: None, due_ms: None }
+    }
+}
+
 key_space!(
-    /// Unfinished work that has a retry policy.
+    /// Unfinished work that has a retry policy or was redriven.
     Retries = 0x30: ActivationId => RetryState, |key, out| { out.id(key); }, |from| from.id());
 key_space!(
     /// Attempts in backoff, by due time.

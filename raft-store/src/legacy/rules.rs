@@ -39,6 +39,10 @@ pub(crate) struct Rules {
     pub replaces_idle_series: bool,
     /// The input of a map may run again alone.
     pub isolates_inputs: bool,
+    /// Dead letters with retries have a share per function.
+    pub shares_letters: bool,
+    /// An error can be final or name its delay, and a failure that a conductor receives leaves no dead letter.
+    pub follows_outcomes: bool,
 }
 
 impl Rules {
@@ -61,6 +65,8 @@ impl Rules {
             keeps_keyed_results: level >= FeatureLevel::V7,
             replaces_idle_series: level >= FeatureLevel::V7,
             isolates_inputs: level >= FeatureLevel::V7,
+            shares_letters: level >= FeatureLevel::V8,
+            follows_outcomes: level >= FeatureLevel::V8,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use protocol::api_usage::{ApiResponsesQuery, ApiUsage, ApiUsageQuery, LoggedResponse};
+use protocol::letter_share::{Share, ShareUsage};
 use protocol::retry::{DeadLetterPage, DeadLetterQuery, DeadLetterSize};
 use protocol::usage::{Totals, UsageKey, UsageQuery};
 use protocol::{
@@ -38,14 +39,15 @@ use crate::{
     apply::activations::payloads,
     apply::{
         self, ReadState,
-        activations::{self, HOUR_MS, hour_of, incidents, level, purge, retries},
+        activations::{self, HOUR_MS, hour_of, incidents, letter_shares, level, purge, retries},
         scan_prefix,
     },
     error::StoreError,
     key_spaces::{
         Backlog, CallWindows, CountByHour, CountByName, DAYS, DeferredEvents, DelayedQueues, FeedStates, Fences,
-        FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LogParts, OrderEntries, PayloadsByName,
-        RecordValue, Records, Retries, UnfinishedSpace, UnfinishedValue, Work, day_prefix, day_space_prefix,
+        FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LetterShares, LogParts, OrderEntries,
+        PayloadsByName, RecordValue, Records, Retries, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
+        day_space_prefix,
     },
     keys::KeyReader,
     store::{Group, Inner},
@@ -414,6 +416,21 @@ impl ShardReader {
     /// The namespaces that have dead letters, with their size.
     pub fn dead_letter_sizes(&self) -> Result<Vec<(EntityName, DeadLetterSize)>, StoreError> {
         super::retries::sizes(&self.frozen())
+    }
+
+    /// The share of each of these dead letters, if it has one.
+    pub fn letter_shares(
+        &self,
+        namespace: &EntityName,
+        letters: &[ActivationId],
+    ) -> Result<Vec<Option<Share>>, StoreError> {
+        let state = self.frozen();
+        letters.iter().map(|id| apply::get::<LetterShares>(&state, &(namespace.clone(), *id))).collect()
+    }
+
+    /// How much of their shares the functions of `namespace` use.
+    pub fn share_usage(&self, namespace: &EntityName) -> Result<ShareUsage, StoreError> {
+        letter_shares::usage(&self.frozen(), namespace)
     }
 
     /// One page of usage totals.

@@ -29,13 +29,14 @@ pub enum Rule {
     RefusedInputIsReported,
     FailedStartsHideCanaries,
     WorkCanBeCancelled,
+    FailedJobsAreFoundAndRunAgain,
     ExceptionsAreFailuresForVisitors,
     OutsideInputSetsNothing,
     PurgeLeavesNothing,
 }
 
 impl Rule {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::FailuresAreCounted,
         Self::KeysAreNoStrongerThanAllowed,
         Self::FailuresHideCanaries,
@@ -43,6 +44,7 @@ impl Rule {
         Self::RefusedInputIsReported,
         Self::FailedStartsHideCanaries,
         Self::WorkCanBeCancelled,
+        Self::FailedJobsAreFoundAndRunAgain,
         Self::ExceptionsAreFailuresForVisitors,
         Self::OutsideInputSetsNothing,
         Self::PurgeLeavesNothing,
@@ -72,6 +74,7 @@ impl Rule {
             Self::RefusedInputIsReported => refused_input_is_reported(tenant),
             Self::FailedStartsHideCanaries => failed_starts_hide_canaries(tenant),
             Self::WorkCanBeCancelled => work_can_be_cancelled(tenant),
+            Self::FailedJobsAreFoundAndRunAgain => failed_jobs_are_found_and_run_again(tenant),
             Self::ExceptionsAreFailuresForVisitors => exceptions_are_failures_for_visitors(tenant),
             Self::OutsideInputSetsNothing => outside_input_sets_nothing(tenant),
             Self::PurgeLeavesNothing => purge_leaves_nothing(tenant),
@@ -312,6 +315,29 @@ fn work_can_be_cancelled(tenant: &Tenant<'_>) {
     let (calls, usage) = (before.calls + runs, before.usage + runs);
     Counts { calls, usage, errors: before.errors + errors, listed_errors: before.listed_errors + errors }
         .expect(tenant);
+}
+
+fn failed_jobs_are_found_and_run_again(tenant: &Tenant<'_>) {
+    let (way, owner, before) = (tenant.way, tenant.owner(), tenant.records().len());
+    let mut input = input_of(tenant, Role::Invoker);
+    input["customer"] = "cus_acme".into();
+    way.send(tenant, Role::Invoker, &input, Behavior::Throws);
+    let failed = tenant.await_records(before + way.attempts()).len();
+    await_end(tenant);
+    if !way.leaves_dead_letter() {
+        return assert_eq!(tenant.list("/dead-letters"), [Value::Null; 0]);
+    }
+    let [letter]: [Value; 1] = tenant.list(&format!("/dead-letters?name={WORK}&search=cus_acme")).try_into().unwrap();
+    let id = letter["activationId"].as_str().unwrap();
+    let redriven = owner.post(&format!("/dead-letters/{id}/redrive"), &json!({})).activation_id();
+    let again = tenant.await_records(failed + 1).pop().unwrap();
+    assert_eq!(annotation(&again, "redriveOf"), Some(&json!(id)), "{again}");
+    assert!(again.to_string().contains(DURING_CALL), "the function has not run: {again}");
+    if way == Way::Retry {
+        owner.post(&format!("/activations/{redriven}/retry"), &json!({})).expect(202);
+        tenant.await_records(failed + 2);
+    }
+    await_end(tenant);
 }
 
 /// The function has OpenWhisk's web rules, as if `wsk` had created it.

@@ -87,6 +87,11 @@ impl Way {
         if matches!(self, Self::Retry | Self::Redrive) { 2 } else { 1 }
     }
 
+    /// Otherwise a caller, a conductor or a map has the failure and its input.
+    pub fn leaves_dead_letter(self) -> bool {
+        self.incident().0 == "work" && !matches!(self, Self::AcceptedConductorStep | Self::MapItem)
+    }
+
     /// The web action whose response a visitor waits for.
     pub fn web_action(self) -> Option<&'static str> {
         match self {

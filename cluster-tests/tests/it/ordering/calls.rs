@@ -187,8 +187,9 @@ fn a_retry_keeps_its_place_and_a_failure_or_cancellation_releases_the_key() {
     let retry = annotation(&api.record(&failing, TIMEOUT), "nextAttempt").cloned();
     assert_eq!(json!(steps.starts("work")), json!([in_backoff, failing, retry, last]));
 
-    // A flow that is expanded later must be refused now if its steps could add to the full list.
+    // A flow that is expanded later must be refused now if its steps could add to its full share.
     api.put_sequence("chain", &["work"]);
+    api.record(&keyed.fire("chain", &json!({ "error": "no" })), TIMEOUT);
     assert!(keyed.post("/actions/chain", &json!({})).expect(429).to_string().contains("too many dead letters"));
 }
 

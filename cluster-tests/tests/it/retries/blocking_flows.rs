@@ -1,4 +1,4 @@
-//! Blocking sequences that outlast their wait, while the list of dead letters is or becomes full.
+//! Blocking sequences that outlast their wait, while their share of the dead letters is or becomes full.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use cluster_tests::{
 };
 use serde_json::json;
 
-use super::fixture::{TIMEOUT, dead_letter, options, put, result};
+use super::fixture::{TIMEOUT, options, put, result};
 
 #[test]
 fn a_blocking_sequence_gets_202_only_if_its_steps_will_be_retried() {
@@ -17,8 +17,7 @@ fn a_blocking_sequence_gets_202_only_if_its_steps_will_be_retried() {
     let (node, folder) = (TestNode::start(program(), options), tempfile::tempdir().unwrap());
     let (api, file) = (node.api(), |name: &str| folder.path().join(name));
     let open = |gate: &str| fs::write(file(gate), "").unwrap();
-    put(&api, "first", json!(null), json!({}));
-    put(&api, "filler", json!({ "max": 0 }), json!({}));
+    put(&api, "first", json!({ "max": 0 }), json!({}));
     // It needs all the memory, so it is queued while any other action runs.
     let options = ActionOptions {
         memory_mb: Some(512),
@@ -29,6 +28,7 @@ fn a_blocking_sequence_gets_202_only_if_its_steps_will_be_retried() {
     api.put_action("charge", "nodejs:20", "echo", options);
     api.put_sequence("flow", &["first", "charge"]);
     api.put_sequence("only-charge", &["charge"]);
+    api.record(&api.fire("only-charge", &json!({})), TIMEOUT);
     let call = |arguments, status| {
         // With a warm container, the first step is never queued.
         api.invoke_to_record("first", &json!({}));
@@ -44,9 +44,9 @@ fn a_blocking_sequence_gets_202_only_if_its_steps_will_be_retried() {
         json!([annotation(&flow, "unconfirmed"), annotation(&last, "attempt")])
     };
 
-    // The list fills up after the 202.
+    // The share fills up after the 202.
     let accepted = call(json!({ "simulate": { "until": file("accepted") } }), 202);
-    dead_letter(&api, &api.fire("filler", &json!({ "error": "no" })));
+    api.record(&api.fire("flow", &json!({ "error": "no" })), TIMEOUT);
     open("accepted");
     assert_eq!(outcome(&accepted), json!([null, 2]));
 
@@ -63,5 +63,5 @@ fn a_blocking_sequence_gets_202_only_if_its_steps_will_be_retried() {
     api.post("/actions/only-charge?blocking=true&timeout=1", &json!({})).expect(429);
     open("queued");
     assert_eq!(outcome(&queued), json!([true, null]));
-    assert_eq!(api.get("/dead-letters?count=true").expect(200)["count"], 2);
+    assert_eq!(api.get("/dead-letters?count=true").expect(200)["count"], 3);
 }

@@ -15,7 +15,7 @@ fn ids(letters: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_full_list_refuses_retryable_work_and_pauses_feeds() {
+fn a_full_share_refuses_the_work_of_its_function_and_pauses_its_feeds() {
     let node = start("[dead_letters]\nmax_count = 1\n");
     let api = node.api();
     let feed = TestFeed::new(&node, "tick", "alarms/alarm");
@@ -24,6 +24,11 @@ fn a_full_list_refuses_retryable_work_and_pauses_feeds() {
     api.put_sequence("flow", &["plain", HANDLER]);
     let letter = api.fire(HANDLER, &json!({ "error": "no" }));
     dead_letter(&api, &letter);
+    // A flow has a share of its own, which its steps fill. The first succeeds, and makes the second fail.
+    let answer = json!({ "status": 200, "body": { "simulate": { "then": "exit" } } });
+    put(&api, "other", json!({ "max": 0 }), json!({}));
+    api.put_sequence("flow-of-other", &["other"]);
+    api.record(&api.fire("flow", &json!({ "simulate": { "then": { "answer": answer } } })), TIMEOUT);
 
     for path in [&format!("/actions/{HANDLER}"), "/actions/flow", "/triggers/tick"] {
         let refusal = api.post(path, &json!({})).expect(429);
@@ -33,13 +38,13 @@ fn a_full_list_refuses_retryable_work_and_pauses_feeds() {
     api.put("/triggers/plain-event", &json!({})).expect(200);
     api.put_rule("to-plain-flow", "plain-event", "plain-flow");
     api.post("/triggers/plain-event", &json!({})).expect(202);
-    for name in ["plain", "plain-flow"] {
+    for name in ["plain", "plain-flow", "other", "flow-of-other"] {
         assert_eq!(api.record(&api.fire(name, &json!({})), TIMEOUT)["response"]["success"], true);
     }
     api.invoke(HANDLER, &json!({})).expect(200);
     assert_eq!(api.get("/dead-letters?count=true").expect(200)["full"], true);
     let metrics = ["whisp_dead_letters", "whisp_dead_letter_full_namespaces", "whisp_dead_letter_refusals_total"];
-    assert_eq!(metrics.map(|name| node.metric(name)), [1.0, 1.0, 3.0]);
+    assert_eq!(metrics.map(|name| node.metric(name)), [2.0, 1.0, 3.0]);
 
     feed.succeeds("CREATE", &json!({ "cron": "* * * * * *", "maxTriggers": 1 }));
     let status = feed.wait_for_state("paused");
@@ -57,7 +62,7 @@ fn dead_letters_show_no_stored_secret() {
     let api = node.api().with_header("X-Private", SECRET);
     put(&api, "charge", json!({ "max": 0 }), json!({ "error": "declined", "password": SECRET }));
     api.put_sequence("flow", &["charge"]);
-    api.put("/triggers/sale", &json!({ "parameters": [{ "key": "token", "value": SECRET }] })).expect(200);
+    api.put("/triggers/sale", &json!({})).expect(200);
     api.put_rule("to-action", "sale", "charge");
     api.put_rule("to-flow", "sale", "flow");
     let annotations = json!([{ "key": "feed", "value": true }]);
@@ -67,7 +72,7 @@ fn dead_letters_show_no_stored_secret() {
 
     let direct = api.fire("charge", &json!({ "n": 1 }));
     api.fire_trigger("sale", &json!({ "n": 2 }));
-    let sealed = api.fire("feed", &json!({ "authKey": SECRET }));
+    let sealed = api.fire("feed", &json!({ "authKey": SECRET, "n": 3 }));
     let letters = wait::eventually(TIMEOUT, "four dead letters", || match api.get("/dead-letters").expect(200) {
         letters if ids(&letters).len() == 4 => Ok(letters),
         letters => Err(letters),
@@ -75,13 +80,13 @@ fn dead_letters_show_no_stored_secret() {
     let shown: Vec<Value> = ids(&letters).into_iter().map(|id| dead_letter(&api, id)).collect();
     assert_eq!(letters, json!(shown));
     assert!(!letters.to_string().contains(SECRET) && !letters.to_string().contains("__ow_headers"), "{letters}");
-    assert_eq!(dead_letter(&api, &sealed)["payloadOmitted"], "encrypted");
+    assert_eq!(dead_letter(&api, &sealed)["payload"], json!({ "n": 3 }));
 
     // The secrets still reach the action.
     put(&api, "charge", json!(null), json!({ "password": SECRET }));
     put(&api, "feed", json!(null), json!({}));
     assert_eq!(result(&api.record(&redrive(&api, &direct), TIMEOUT)), json!({ "n": 1, "password": SECRET }));
-    assert_eq!(result(&api.record(&redrive(&api, &sealed), TIMEOUT)), json!({ "authKey": SECRET }));
+    assert_eq!(result(&api.record(&redrive(&api, &sealed), TIMEOUT)), json!({ "authKey": SECRET, "n": 3 }));
 }
 
 #[test]

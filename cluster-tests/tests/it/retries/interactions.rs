@@ -3,7 +3,7 @@
 use std::fs;
 
 use cluster_tests::{
-    client::{Api, annotation, logs},
+    client::{annotation, logs},
     wait,
 };
 use serde_json::{Value, json};
@@ -106,33 +106,15 @@ fn conductor() -> Value {
     })
 }
 
-fn letter_of(api: &Api, action: &str) -> String {
-    let letters = api.get("/dead-letters").expect(200);
-    let letter = letters.as_array().unwrap().iter().find(|letter| letter["action"] == format!("tester/{action}"));
-    letter.unwrap_or_else(|| panic!("{action} has no dead letter: {letters}"))["activationId"]
-        .as_str()
-        .unwrap()
-        .to_owned()
-}
-
 #[test]
-fn a_redrive_keeps_the_policy_of_a_composition_and_draws_its_conductor_again() {
+fn a_redrive_draws_its_conductor_again() {
     let node = start("");
     let api = node.api();
-    put_failing(&api, "one", json!(null));
-    put_failing(&api, "two", json!(null));
-    api.put_sequence("both", &["one", "two"]);
     api.put("/actions/lead", &conductor()).expect(200);
-    api.record(&api.fire("lead", &json!({ "action": "both" })), TIMEOUT);
+    let first_run = api.record(&api.fire("lead", &json!({ "error": "no" })), TIMEOUT)["logs"][0].take();
 
-    // The sequence continues without the composition, whose policy `two` needs.
-    put(&api, "one", json!(null), json!({}));
-    api.record(&redrive(&api, &letter_of(&api, "one")), TIMEOUT);
-    letter_of(&api, "two");
-
-    // The conductor failed too, by returning the error of `one`.
     api.put("/actions/lead?overwrite=true&canary=100", &conductor()).expect(200);
-    let redriven = api.record(&redrive(&api, &letter_of(&api, "lead")), TIMEOUT);
+    let redriven = api.record(&redrive(&api, first_run.as_str().unwrap()), TIMEOUT);
     let run = api.record(logs(&redriven).last().unwrap(), TIMEOUT);
     assert_eq!([&redriven["version"], &run["version"]], ["0.0.2"; 2]);
 }

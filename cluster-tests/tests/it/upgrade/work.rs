@@ -198,7 +198,14 @@ pub fn redrive(api: &Api, letter: &Value) -> Value {
 /// Checks that the `letters` of [`create_dead_letters`] are listed unchanged, and that their redrives succeed.
 #[track_caller]
 pub fn assert_dead_letters_redrive(api: &Api, letters: &Value) {
-    assert_eq!(api.get("/dead-letters").expect(200), *letters);
+    // Release 0.7.0 does not show the payload of a step.
+    let comparable = |mut letters: Value| {
+        for step in letters.as_array_mut().expect("a list").iter_mut().filter(|letter| letter.get("cause").is_some()) {
+            step.as_object_mut().expect("an object").retain(|name, _| !name.starts_with("payload"));
+        }
+        letters
+    };
+    assert_eq!(comparable(api.get("/dead-letters").expect(200)), comparable(letters.clone()));
     let records = letters.as_array().expect("a list").iter().map(|letter| redrive(api, letter));
     let mut ran: Vec<Value> =
         records.map(|record| json!([record["response"]["result"]["form"], record["name"]])).collect();

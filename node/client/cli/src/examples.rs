@@ -73,7 +73,7 @@ const EXAMPLES: &[&str] = &[
     "map start resize images.jsonl --param width 200",
     "map results 01a33c5e9f107b2c8d41e07a5c3f9b62 --follow",
     "map rerun 01a33c5e9f107b2c8d41e07a5c3f9b62 --retries 3",
-    "dlq list --limit 10",
+    "dlq list --action charge --since 2h --search cus_acme",
     "dlq redrive --all",
     "api create /library /books get books",
     "api create --config-file library.yaml",

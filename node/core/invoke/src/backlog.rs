@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `acceptance` | persists a call before the response |
 //! | `in_doubt` | settles an acceptance whose outcome is unknown |
+//! | `terms` | decides whether a failure is retried or leaves a dead letter |
 //! | `payload` | converts work to and from its stored form |
 //! | `legacy_fires` | converts the fires that earlier releases accepted |
 //! | `ownership`, `in_flight` | the session and its claims, and taking over or releasing unstarted work |
@@ -38,6 +39,7 @@ mod queueing;
 mod shard_gate;
 mod start_cooldowns;
 pub(crate) mod successor;
+mod terms;
 
 use std::{
     sync::{

@@ -54,7 +54,7 @@ pub enum InvocationError {
     Stopping,
     /// Nothing ran.
     #[error(
-        "The namespace has too many dead letters (count: {} of {}, bytes: {} of {}). Redrive or purge them.",
+        "The action or its namespace has too many dead letters (count: {} of {}, bytes: {} of {}). Redrive or purge them.",
         size.count, limit.count, size.bytes, limit.bytes
     )]
     DeadLettersFull { size: protocol::retry::DeadLetterSize, limit: protocol::retry::DeadLetterSize },

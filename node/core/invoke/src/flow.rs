@@ -22,6 +22,7 @@ use protocol::{
     activation::Response,
     call::ActionCall,
     flow::{Awaiting, Flow, Frame, Progress},
+    map::map_of,
     messages,
     retry::{RetryPolicy, annotation::WITHDRAWN},
 };
@@ -55,8 +56,16 @@ const MAX_STATE_BYTES: usize = 2 << 20;
 pub(crate) enum Mode {
     /// The node of a waiting caller, who gets any failure.
     Blocking,
-    /// The shard. The policy is that of work which a new frame replaces, and which the frame inherits.
-    Accepted(Option<RetryPolicy>),
+    /// The shard. A new frame inherits the terms of the work that it replaces.
+    Accepted(OnFailure),
+}
+
+/// What follows a failure of accepted work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct OnFailure {
+    pub policy: Option<RetryPolicy>,
+    /// Whether it leaves a dead letter even without a policy.
+    pub keeps_input: bool,
 }
 
 /// What happens between two steps.
@@ -70,7 +79,7 @@ pub(crate) struct Transition {
 
 pub(crate) struct NextStep {
     pub job: Box<Job>,
-    /// `None` if an accepted flow with a retry policy cannot resolve it. Each attempt of the step then tries
+    /// `None` if an accepted flow that may leave a dead letter cannot resolve it. Each attempt of the step then tries
     /// again.
     pub action: Option<Arc<ResolvedAction>>,
 }
@@ -136,7 +145,7 @@ pub(crate) async fn repeat(
         error: PassedError::of_step(&flow, &work.arguments).unwrap_or_default(),
         flow,
         outside,
-        mode: Mode::Accepted(policy),
+        mode: Mode::Accepted(OnFailure { policy, keeps_input: false }),
         reused_id: Some(work.activation_id),
         failure: None,
     }
@@ -206,6 +215,12 @@ pub(crate) fn abort_unstarted(mut flow: Flow) -> Transition {
 /// Whether the current step of `flow` is a run of its conductor.
 pub(crate) fn awaits_conductor(flow: &Flow) -> bool {
     matches!(flow.top.progress, Progress::Composition { awaiting: Awaiting::Conductor, .. })
+}
+
+/// Whether the current step of `flow` is a later run of its conductor, whose result may be the outcome of the work. A map
+/// decides that for its items itself.
+pub(crate) fn concludes(flow: &Flow) -> bool {
+    awaits_conductor(flow) && flow.top.record.logs.len() > 1 && map_of(flow.outermost()).is_none()
 }
 
 /// Resolves the action that the unresolved step `work` of `flow` stands for.
@@ -317,7 +332,7 @@ impl Interpreter<'_> {
                             }
                             Err(error) => Instruction::Fail(application_error(&error.to_string())),
                         },
-                        Err(_) if self.is_retryable() && !mistakes::makes(Mistake::EndsFlowAtMissingStep) => {
+                        Err(_) if self.keeps_missing_step() && !mistakes::makes(Mistake::EndsFlowAtMissingStep) => {
                             let work =
                                 ActionCall { arguments: input.as_str().into(), ..job::unresolved(self.caller, name) };
                             return self.into_step(work, None, finished);
@@ -354,6 +369,11 @@ impl Interpreter<'_> {
     /// Whether a failure of the innermost frame must lead to retries and a dead letter.
     fn is_retryable(&self) -> bool {
         self.mode != Mode::Blocking && retries::policy(&self.flow).is_some()
+    }
+
+    /// Whether an action that cannot be resolved becomes a step, whose failure is retried or keeps its input.
+    fn keeps_missing_step(&self) -> bool {
+        self.is_retryable() || retries::leaves_letter(&self.flow)
     }
 
     fn note_failure(&mut self, response: &Response) {
@@ -407,7 +427,7 @@ impl Interpreter<'_> {
     /// The first instruction of the innermost frame. An `error` member in `input` has no special meaning.
     fn start(&mut self, input: RawJson) -> Instruction {
         if let Mode::Accepted(inherited) = &mut self.mode {
-            retries::inherit(&mut self.flow, inherited.take());
+            retries::inherit(&mut self.flow, std::mem::take(inherited));
         }
         if frame::is_sequence(&self.flow.top) { self.next_component(input) } else { self.conduct(&input) }
     }

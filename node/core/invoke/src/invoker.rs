@@ -305,14 +305,16 @@ impl Invoker {
             }
             (ActionType::Primitive, None) => {
                 let permit = context.reserve_arguments(&work)?;
-                DetachOnDrop::new(self.accept(Job::new(work, None), action, permit), &context.tasks).await
+                let job = Job { keeps_input: true, ..Job::new(work, None) };
+                DetachOnDrop::new(self.accept(job, action, permit), &context.tasks).await
             }
             (_, Some(deadline)) => {
                 let responder = visitor.map(|visitor| visitor.responder);
                 DetachOnDrop::new(self.clone().run_flow(work, action, deadline, responder), &context.tasks).await
             }
             (_, None) => {
-                DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(work, action, None), &context.tasks).await
+                let job = Job { keeps_input: true, ..Job::new(work, None) };
+                DetachOnDrop::new(Arc::clone(&self.0.backlog).accept_flow(job, action, None), &context.tasks).await
             }
         };
         // A refused call has no record, so nothing else counts it.

@@ -1,6 +1,6 @@
 //! Runs one activation on a leased container: `/init` if needed (`init`), then `/run`, both sent by `call`. After the
 //! response, `end` collects logs, releases the container and writes the record. `care` looks after the container
-//! between its calls, and `error_secrets` masks a failure.
+//! between its calls, `error_secrets` masks a failure, and `retry_marks` reads what it says about retries.
 
 mod call;
 mod care;
@@ -9,6 +9,7 @@ pub(crate) mod error_secrets;
 mod forks;
 mod init;
 mod isolation;
+mod retry_marks;
 
 use std::{
     panic::AssertUnwindSafe,

@@ -1,19 +1,18 @@
-//! `…/dead-letters`: work that has used up its retries. Not in OpenWhisk.
+//! `…/dead-letters`: failed work that gets no further attempt. Not in OpenWhisk.
 //!
 //! Every route answers 403 for another namespace and 503 without a leader.
 
+use std::sync::Arc;
+
 use actix_web::{HttpResponse, web::Bytes};
 use futures_util::{Stream, StreamExt, stream};
-use protocol::{
-    ActivationId, EntityName, ErrorCode, messages,
-    retry::{DeadLetterQuery, PageStart},
-};
+use protocol::{ActivationId, EntityName, ErrorCode, letter_share, messages, retry::PageStart};
 use whisp_invoke::RedriveError;
-use whisp_public_api::bodies::dead_letters::{DeadLetterCount, PurgedDeadLetters};
-use whisp_records::activations::dead_letters::{DeadLetters, PAGE, document};
+use whisp_public_api::bodies::dead_letters::PurgedDeadLetters;
+use whisp_records::activations::dead_letters::{DeadLetters, Listing, Selection};
 
 use crate::api::{
-    openwhisk::invoke,
+    openwhisk::{activations::activation_query, invoke},
     request::{
         error::ApiError,
         extract::Call,
@@ -22,13 +21,19 @@ use crate::api::{
     },
 };
 
-/// Lists leave out payloads whose stored size is larger.
-const LISTED_PAYLOAD_BYTES: u64 = 8 << 10;
+const FILTERS: [&str; 4] = ["name", "since", "upto", "search"];
 
-/// `DELETE`: 200.
+/// `DELETE ?name=&since=&upto=&search=`: 200 · 400.
 pub async fn purge_all(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(namespace, namespace)?;
-    let purged = letters(call).purge_all(namespace, &call.caller.subject).await?;
+    // A mistyped filter must not purge every letter.
+    if let Some(name) = call.query.names().find(|name| !FILTERS.contains(name)) {
+        return Err(ApiError::bad_request(format!(
+            "A purge takes no parameter `{name}`, only {}.",
+            FILTERS.join(", ")
+        )));
+    }
+    let purged = listing(call, namespace, selection(call)?).purge(&call.caller.subject).await?;
     Ok(respond::ok(&PurgedDeadLetters { purged }))
 }
 
@@ -36,54 +41,65 @@ fn letters(call: &Call) -> &DeadLetters {
     call.state.invoker.dead_letters()
 }
 
-/// `GET ?after=&limit=&count=&orderingKeys=`: 200 the list, oldest first and whole by default, or its size and limit · 400.
+fn selection(call: &Call) -> Result<Selection, ApiError> {
+    let is_blank = |name: &&str| FILTERS.contains(name) && call.query.get(name).is_none_or(|it| it.trim().is_empty());
+    if let Some(name) = call.query.names().find(is_blank) {
+        return Err(ApiError::query(name, "it must not be empty"));
+    }
+    let selection = Selection::new(activation_query(&call.query)?, call.query.get("search"));
+    if !selection.is_all() {
+        // Until then, the next request may reach a node that ignores the filters.
+        call.state.groups.require_level(letter_share::LEVEL, "Filters of dead letters need")?;
+    }
+    Ok(selection)
+}
+
+fn listing(call: &Call, namespace: &EntityName, selection: Selection) -> Listing {
+    Listing {
+        letters: letters(call).clone(),
+        keys: Arc::clone(&call.state.keys),
+        namespace: namespace.clone(),
+        selection,
+        start: PageStart::First,
+        remaining: u32::MAX,
+        with_ordering_keys: false,
+    }
+}
+
+/// `GET ?name=&since=&upto=&search=&after=&limit=&count=&orderingKeys=`: 200 the list, oldest first and whole by default, or
+/// the size and limit of all letters · 400.
 pub async fn list(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError> {
     call.must_own(namespace, namespace)?;
     let start = match call.query.get("after") {
         Some(id) => PageStart::After(id.parse::<ActivationId>().map_err(|error| ApiError::query("after", error))?),
         None => PageStart::First,
     };
-    let limit = match call.query.get("limit").map(str::parse::<u32>) {
+    let remaining = match call.query.get("limit").map(str::parse::<u32>) {
         None | Some(Ok(0)) => u32::MAX,
         Some(Ok(limit)) => limit,
         Some(Err(_)) => return Err(ApiError::query("limit", "must be a whole number, or 0 for all")),
     };
+    let selection = selection(call)?;
     if call.query.boolean("count", false)? {
-        let (size, limit) = (letters(call).size(namespace).await?, letters(call).limit());
-        return Ok(respond::ok(&DeadLetterCount {
-            count: size.count,
-            bytes: size.bytes,
-            max_count: limit.count,
-            max_bytes: limit.bytes,
-            full: size.reaches(&limit),
-        }));
+        if !selection.is_all() {
+            return Err(ApiError::query("count", "it counts all dead letters, and takes no filter"));
+        }
+        return Ok(respond::ok(&letters(call).count(namespace).await?));
     }
-    let query = DeadLetterQuery { namespace: namespace.clone(), start, limit, max_payload_bytes: LISTED_PAYLOAD_BYTES };
-    let shard = call.state.groups.shard_of(namespace);
-    let with_keys = call.query.boolean("orderingKeys", false)?;
-    large::in_pieces(call, Some(shard), || documents(letters(call).clone(), query.clone(), with_keys)).await
+    let with_ordering_keys = call.query.boolean("orderingKeys", false)?;
+    let listing = Listing { start, remaining, with_ordering_keys, ..listing(call, namespace, selection) };
+    large::in_pieces(call, Some(call.state.groups.shard_of(namespace)), || documents(listing.clone())).await
 }
 
-/// The JSON array of the letters that `query` selects, with one page in memory at a time.
-fn documents(
-    letters: DeadLetters,
-    query: DeadLetterQuery,
-    with_keys: bool,
-) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
-    let pages = stream::try_unfold((letters, query, ""), move |(letters, mut query, mut separator)| async move {
-        if query.limit == 0 {
-            return Ok::<_, ApiError>(None);
-        }
-        let page = letters.page(DeadLetterQuery { limit: query.limit.min(PAGE), ..query.clone() }).await?.letters;
+/// The JSON array of `listing`, with one page in memory at a time.
+fn documents(listing: Listing) -> impl Stream<Item = Result<Bytes, ApiError>> + 'static {
+    let pages = stream::try_unfold((listing, ""), |(mut listing, mut separator)| async move {
         let mut text = String::new();
-        for (letter, payload) in &page {
+        for (_, document) in listing.next_page().await? {
             text += std::mem::replace(&mut separator, ",");
-            let document = document(letter, payload.as_ref(), with_keys);
             text += &serde_json::to_string(&document).map_err(json_error)?;
-            query.start = PageStart::After(letter.id);
         }
-        query.limit = if page.len() < PAGE as usize { 0 } else { query.limit - PAGE };
-        Ok((!page.is_empty()).then(|| (Bytes::from(text), (letters, query, separator))))
+        Ok::<_, ApiError>((!text.is_empty()).then(|| (Bytes::from(text), (listing, separator))))
     });
     large::piece("[").chain(pages).chain(large::piece("]"))
 }
@@ -92,8 +108,8 @@ fn documents(
 pub async fn get(call: &Call, namespace: &EntityName, id: &str) -> Result<HttpResponse, ApiError> {
     let id = call.own_activation(namespace, id)?;
     large::whole(call, call.state.groups.shard_of(namespace), async || {
-        let (letter, payload) = letters(call).get(namespace, id).await?.ok_or_else(ApiError::missing)?;
-        serde_json::to_string(&document(&letter, Some(&payload), false)).map_err(json_error)
+        let document = listing(call, namespace, Selection::default()).whole(id).await?.ok_or_else(ApiError::missing)?;
+        serde_json::to_string(&document).map_err(json_error)
     })
     .await
 }

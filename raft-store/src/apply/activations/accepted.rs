@@ -16,7 +16,7 @@ use super::{
     Batch, ID_RANGE_MS, ShardChange, UnblockedWork, dead_letters, fires,
     incidents::FinalOutcome,
     ordering, payloads, records,
-    retries::{self, Outcome},
+    retries::{self, Outcome, Receiver},
     run_times, schedules, steps, tasks,
 };
 use crate::{
@@ -42,7 +42,7 @@ pub fn accept(
     if let Some(refusal) = refusal(state, now_ms, &accept.if_lost, accept.backlog_limit, batch)? {
         return Ok(refusal);
     }
-    if let Some(refusal) = dead_letters::refusal(state, &accept.if_lost.namespace, &accept.work)? {
+    if let Some(refusal) = dead_letters::refusal(state, &accept.if_lost, &accept.work)? {
         return Ok(refusal);
     }
     if let Some(refusal) = ordering::refusal(state, &accept.if_lost.namespace, terms.as_ref())? {
@@ -106,10 +106,10 @@ pub fn insert(
 
 /// Stores the payload and the retry policy of an activation that [`schedule`] has added.
 pub fn store_payload(state: &mut impl State, work: &[u8], if_lost: &Activation) -> Result<(), StoreError> {
-    let (id, namespace) = (if_lost.activation_id, &if_lost.namespace);
+    let id = if_lost.activation_id;
     payloads::store(state, &id, work, if_lost)?;
     tasks::begin(state, if_lost);
-    retries::register(state, namespace, id, work)
+    retries::register(state, id, work)
 }
 
 /// Adds `id` to the unfinished work, to the backlog of its namespace, and to the ordering keys in `terms`. The caller
@@ -228,7 +228,7 @@ fn take_back(state: &mut impl State, id: &ActivationId, unfinished: UnfinishedVa
 }
 
 /// Fences `session` and the older ones of its node. Their unstarted work loses its owner. Their started work is
-/// recorded as lost, and retried if it has a policy.
+/// recorded as lost, which is a failure like any other.
 pub fn fence(
     state: &mut impl State,
     now_ms: u64,
@@ -257,7 +257,9 @@ pub fn fence(
         if unfinished.started.is_some() {
             let record = payloads::if_lost(state, &id)?.ok_or_else(|| broken(&id, "no record for its loss"))?;
             let mut record = Arc::new(lost_record(run_times::until(state, holder, record, now_ms)?, node_name));
-            if let Outcome::Final(enclosing) = retries::end_attempt(state, now_ms, &unfinished, &mut record, batch)? {
+            if let Outcome::Final(enclosing) =
+                retries::end_attempt(state, now_ms, &unfinished, &mut record, Receiver::Nobody, batch)?
+            {
                 let outcome = FinalOutcome { record: &record, enclosing: &enclosing, is_stored: true };
                 outcome.report(state, now_ms, None, batch)?;
                 steps::fail(state, enclosing, &record, batch)?;

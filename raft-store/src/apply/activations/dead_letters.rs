@@ -1,16 +1,19 @@
-//! Dead letters: work whose last attempt failed. The payload stays where that attempt stored it, and only a redrive or
-//! a purge removes it.
+//! Dead letters: work whose last attempt failed. The payload stays where that attempt stored it, until a redrive, a
+//! purge or, for work without retries, its expiry.
 
 use protocol::{
     Activation, ActivationId, EntityName, RawJson,
     command::ShardReply,
     json::Members,
-    retry::{DeadLetter, DeadLetterSize, Redrive, RetryReply, RetryTerms, WhenFull},
+    letter_share::{LetterKind, Share},
+    retry::{DeadLetter, DeadLetterSize, Redrive, RetryReply, RetryTerms, annotation},
     work::Fire,
 };
 
-use super::lookups;
-use super::{Batch, accepted, ordering, payloads, retries, schedules::Schedule};
+use super::{
+    Batch, accepted, incidents::name_of, letter_shares, lookups, ordering, payloads, retries, rules,
+    schedules::Schedule,
+};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -20,32 +23,77 @@ use crate::{
     },
 };
 
-/// Why the new `work` of `namespace` cannot be accepted, or `None` if it can.
+/// Why the new `work` cannot be accepted, or `None` if it can. `called` is its record, or that of its outermost flow.
 ///
 /// Work that is already accepted may still fail, so the limit can be exceeded by at most the namespace's backlog and
 /// its delayed calls. Their payloads are already stored.
-pub fn refusal(state: &impl ReadState, namespace: &EntityName, work: &[u8]) -> Result<Option<ShardReply>, StoreError> {
-    let Some(RetryTerms { limit, when_full: WhenFull::Refuse, .. }) = RetryTerms::of(work) else { return Ok(None) };
-    let size = size(state, namespace)?;
-    Ok(size.reaches(&limit).then_some(ShardReply::DeadLettersFull(size)))
+pub fn refusal(state: &impl ReadState, called: &Activation, work: &[u8]) -> Result<Option<ShardReply>, StoreError> {
+    let Some(terms) = RetryTerms::of(work).filter(RetryTerms::is_refused_when_full) else { return Ok(None) };
+    Ok(exceeded(state, called, terms.limit)?.map(ShardReply::DeadLettersFull))
 }
 
 /// [`refusal`] for the activations of a fire, which are accepted together or not at all.
 pub fn refusal_of_fire(state: &impl ReadState, fire: &Fire) -> Result<Option<ShardReply>, StoreError> {
-    let namespace = &fire.trigger.record.namespace;
-    fire.activations.iter().find_map(|new| refusal(state, namespace, &new.work).transpose()).transpose()
+    fire.activations.iter().find_map(|new| refusal(state, &new.if_lost, &new.work).transpose()).transpose()
+}
+
+/// The size that leaves the function of `called` no room for a letter with retries, if it has none.
+pub fn exceeded(
+    state: &impl ReadState,
+    called: &Activation,
+    limit: DeadLetterSize,
+) -> Result<Option<DeadLetterSize>, StoreError> {
+    if !rules(state)?.shares_letters {
+        return Ok(Some(letter_shares::totals(state, &called.namespace)?.retried).filter(|size| size.reaches(&limit)));
+    }
+    let share = Share { function: name_of(called), kind: LetterKind::Retried };
+    letter_shares::exceeded(state, &called.namespace, &share, limit)
 }
 
 pub(crate) fn size(state: &impl ReadState, namespace: &EntityName) -> Result<DeadLetterSize, StoreError> {
     Ok(apply::get::<DeadLetterSizes>(state, namespace)?.unwrap_or_default())
 }
 
-/// Keeps the work whose last attempt ended in `record`. If it was a step, returns the records of its enclosing flows.
-pub fn insert(
+/// Keeps the work whose last attempt ended in `record`, unless it has no retries and its share is full. Notes which in
+/// `record`. If the work was a step, returns the records of its enclosing flows.
+pub fn keep(
+    state: &mut impl State,
+    now_ms: u64,
+    retry: &RetryState,
+    record: &mut Activation,
+) -> Result<Vec<Activation>, StoreError> {
+    let id = record.activation_id;
+    let terms = payloads::work(state, &id)?.and_then(|work| RetryTerms::of(&work));
+    let unretried = terms.filter(|terms| terms.keeps_input() && terms.policy.is_none());
+    let kind = if unretried.is_some() { LetterKind::Unretried } else { LetterKind::Retried };
+    let share = Share { function: name_of(&called(state, &id)?), kind };
+    if let Some(RetryTerms { limit, .. }) = unretried
+        && letter_shares::exceeded(state, &record.namespace, &share, limit)?.is_some()
+    {
+        let dropped = letter_shares::count_dropped(state, &record.namespace, share)?;
+        record.annotations.set(annotation::DROPPED_LETTERS, dropped);
+        return accepted::discard_payload(state, &id);
+    }
+    record.annotations.set(annotation::DEAD_LETTER, RawJson::string(&retry.first.to_string()));
+    let has_share = unretried.is_some() || rules(state)?.shares_letters;
+    insert(state, now_ms, retry, record, has_share.then_some(share))
+}
+
+/// The record of the function whose share the stored work `id` counts against, as [`refusal`] saw it.
+pub fn called(state: &impl ReadState, id: &ActivationId) -> Result<Activation, StoreError> {
+    let called = match apply::get::<Parents>(state, id)? {
+        Some(Parent::Flows(mut enclosing)) if !enclosing.is_empty() => enclosing.pop(),
+        _ => payloads::if_lost(state, id)?,
+    };
+    called.ok_or_else(|| accepted::broken(id, "a payload"))
+}
+
+fn insert(
     state: &mut impl State,
     now_ms: u64,
     retry: &RetryState,
     record: &Activation,
+    share: Option<Share>,
 ) -> Result<Vec<Activation>, StoreError> {
     let (id, namespace) = (record.activation_id, &record.namespace);
     let (fire, enclosing) = match apply::get::<Parents>(state, &id)? {
@@ -81,9 +129,7 @@ pub fn insert(
     if let Some(entry) = apply::get::<OrderEntries>(state, &id)? {
         apply::put::<DeadLetterOrdering>(state, &id, &entry.terms);
     }
-    let before = size(state, namespace)?;
-    let after = DeadLetterSize { count: before.count + 1, bytes: before.bytes + bytes };
-    apply::put::<DeadLetterSizes>(state, namespace, &after);
+    letter_shares::add(state, namespace, &letter, share)?;
     Ok(enclosing)
 }
 
@@ -128,7 +174,7 @@ pub fn redrive(
             apply::put::<Parents>(state, stored, &Parent::Flows(replacement.enclosing.clone()));
         }
     }
-    let retry = RetryState { policy: letter.policy, first: *new_id, number: 1, redrive_of: Some(*id), due_ms: None };
+    let retry = RetryState { redrive_of: Some(*id), ..RetryState::first(*new_id, letter.policy) };
     retries::schedule(state, stored, *new_id, &retry, terms, batch)?;
     Ok(ShardReply::Accepted)
 }
@@ -147,14 +193,7 @@ pub fn purge(state: &mut impl State, namespace: &EntityName, ids: &[ActivationId
 fn unlist(state: &mut impl State, namespace: &EntityName, letter: &DeadLetter) -> Result<(), StoreError> {
     apply::delete::<DeadLetters>(state, &(namespace.clone(), letter.id));
     retries::take::<DeadLetterOrdering>(state, &letter.last_attempt)?;
-    match size(state, namespace)? {
-        DeadLetterSize { count: 0 | 1, .. } => apply::delete::<DeadLetterSizes>(state, namespace),
-        DeadLetterSize { count, bytes } => {
-            let after = DeadLetterSize { count: count - 1, bytes: bytes.saturating_sub(letter.bytes) };
-            apply::put::<DeadLetterSizes>(state, namespace, &after);
-        }
-    }
-    Ok(())
+    letter_shares::remove(state, namespace, letter)
 }
 
 /// The member `error` of `result`, or else all of it, as text of a bounded length. `cause` follows if the text lacks it.

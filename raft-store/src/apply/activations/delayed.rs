@@ -44,7 +44,7 @@ fn accept(
     if !(now_ms.saturating_sub(ID_RANGE_MS)..=latest_ms).contains(&id.unix_ms()) {
         return Ok(ShardReply::IdOutOfRange);
     }
-    if let Some(refusal) = dead_letters::refusal(state, namespace, work)? {
+    if let Some(refusal) = dead_letters::refusal(state, if_lost, work)? {
         return Ok(refusal);
     }
     let before = apply::get::<DelayedQueues>(state, namespace)?;
@@ -104,7 +104,7 @@ fn schedule(
     let work = payloads::work(state, &id)?.ok_or_else(|| accepted::broken(&id, "a delay"))?;
     let unowned = UnfinishedValue::unstarted(namespace.clone(), None, 0);
     accepted::schedule(state, &id, unowned, None, batch)?;
-    retries::register(state, namespace, id, &work)?;
+    retries::register(state, id, &work)?;
     batch.changes.push(ShardChange::TakenBack(id));
     Ok(())
 }

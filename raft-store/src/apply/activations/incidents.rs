@@ -11,7 +11,7 @@ use protocol::{
         Finding, Incident, IncidentKey, IncidentKind, IncidentOp, IncidentStep, MAX_INCIDENTS, MAX_NOTICES, Notice,
         NoticePage, OVERFLOW, error_text,
     },
-    retry::annotation::WITHDRAWN,
+    retry::annotation::{DROPPED_LETTERS, WITHDRAWN},
     task::{
         Task,
         annotation::{ATTENDED, SKIPPED},
@@ -103,6 +103,15 @@ impl FinalOutcome<'_> {
                 (Some(cause), false) => format!("{}: {}", status.as_str(), protocol::error_cause::headline(&cause)),
                 (None, true) => error_text::masked(record).unwrap_or_else(|| status.as_str().to_owned()),
                 (None, false) => status.as_str().to_owned(),
+            };
+            let message = match record.annotations.get(DROPPED_LETTERS) {
+                Some(count) => {
+                    format!(
+                        "Its dead letters are at their limit, so inputs are lost ({} so far). {message}",
+                        count.as_str()
+                    )
+                }
+                None => message,
             };
             Finding::Failed { message, activation: is_stored.then_some(work.activation_id), serial: None }
         };

@@ -16,6 +16,7 @@ mod idempotency;
 mod idle_series;
 pub(crate) mod incidents;
 mod kv;
+pub(crate) mod letter_shares;
 pub(crate) mod lookups;
 pub(crate) mod maps;
 pub(crate) mod ordering;

@@ -13,8 +13,8 @@ use protocol::{
 
 use super::lookups;
 use super::{
-    Batch, ShardChange, accepted, dead_letters, incidents::FinalOutcome, maps, ordering, payloads, records, steps,
-    tasks,
+    Batch, ShardChange, accepted, dead_letters, incidents::FinalOutcome, maps, ordering, payloads, records, rules,
+    steps, tasks,
 };
 use crate::{
     apply::{self, ReadState, State},
@@ -35,6 +35,13 @@ pub enum Outcome {
     Final(Vec<Activation>),
 }
 
+/// Who deals with the failure of a last attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Receiver {
+    Nobody,
+    Conductor,
+}
+
 pub fn apply(state: &mut impl State, now_ms: u64, op: &RetryOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     match op {
         RetryOp::Wake { now_ms: until_ms } => {
@@ -47,28 +54,20 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &RetryOp, batch: &mut Batc
     }
 }
 
-/// Makes the new activation `id` retryable if its `work` has a policy.
-pub fn register(
-    state: &mut impl State,
-    namespace: &EntityName,
-    id: ActivationId,
-    work: &[u8],
-) -> Result<(), StoreError> {
+/// Makes the new activation `id` retryable if its stored `work` has a policy.
+pub fn register(state: &mut impl State, id: ActivationId, work: &[u8]) -> Result<(), StoreError> {
     let Some(RetryTerms { policy: Some(policy), limit, when_full }) = RetryTerms::of(work) else { return Ok(()) };
-    if when_full == WhenFull::Refuse || !dead_letters::size(state, namespace)?.reaches(&limit) {
-        apply::put::<Retries>(state, &id, &RetryState { policy, first: id, number: 1, redrive_of: None, due_ms: None });
+    if when_full == WhenFull::Refuse
+        || dead_letters::exceeded(state, &dead_letters::called(state, &id)?, limit)?.is_none()
+    {
+        apply::put::<Retries>(state, &id, &RetryState::first(id, policy));
     }
     Ok(())
 }
 
 /// Keeps the new item `id` of a run from level 5 from being assigned until `due_ms`.
 pub fn delay(state: &mut impl State, id: ActivationId, due_ms: u64) {
-    let policy = RetryPolicy { max: 0, backoff_ms: 0 };
-    apply::put::<Retries>(
-        state,
-        &id,
-        &RetryState { policy, first: id, number: 1, redrive_of: None, due_ms: Some(due_ms) },
-    );
+    apply::put::<Retries>(state, &id, &RetryState { due_ms: Some(due_ms), ..RetryState::first(id, RetryPolicy::ONCE) });
     apply::put::<Backoffs>(state, &(due_ms, id), &());
 }
 
@@ -85,7 +84,9 @@ pub fn finish(
     let record = &finish.record;
     let mut finish = finish.clone();
     maps::note_record(state, record, &mut finish)?;
-    if let Outcome::Final(enclosing) = end_attempt(state, now_ms, &unfinished, &mut finish.record, batch)? {
+    if let Outcome::Final(enclosing) =
+        end_attempt(state, now_ms, &unfinished, &mut finish.record, Receiver::Nobody, batch)?
+    {
         let outcome = FinalOutcome { record: &finish.record, enclosing: &enclosing, is_stored: finish.store };
         outcome.report(state, now_ms, unfinished.holder(), batch)?;
         if finish.store {
@@ -102,28 +103,27 @@ pub fn end_attempt(
     now_ms: u64,
     unfinished: &UnfinishedValue,
     record: &mut Arc<Activation>,
+    receiver: Receiver,
     batch: &mut Batch,
 ) -> Result<Outcome, StoreError> {
     let id = record.activation_id;
     // Its map retries an item.
-    let Some(retry) = apply::get::<Retries>(state, &id)?.filter(|_| map_of(record).is_none()) else {
+    let retry = apply::get::<Retries>(state, &id)?.filter(|_| map_of(record).is_none());
+    if let Some(retry) = &retry {
+        link(Arc::make_mut(record), retry);
+    }
+    let Some(retry) = retry_of_failure(state, record, retry)? else {
         return accepted::remove(state, &id, unfinished, batch).map(Outcome::Final);
     };
     let record = Arc::make_mut(record);
-    link(record, &retry);
-    let is_withdrawn = record.annotations.get(annotation::WITHDRAWN).is_some();
-    if record.response.status == ActivationStatus::Success || record.response.is_cancelled() || is_withdrawn {
-        return accepted::remove(state, &id, unfinished, batch).map(Outcome::Final);
-    }
     accepted::unschedule(state, &id, unfinished, batch)?;
     if retry.number > retry.policy.max {
-        if maps::is_step_of_item(state, id)? {
+        if receiver == Receiver::Conductor && rules(state)?.follows_outcomes || maps::is_step_of_item(state, id)? {
             return accepted::discard_payload(state, &id).map(Outcome::Final);
         }
-        record.annotations.set(annotation::DEAD_LETTER, id_json(retry.first));
-        return dead_letters::insert(state, now_ms, &retry, record).map(Outcome::Final);
+        return dead_letters::keep(state, now_ms, &retry, record).map(Outcome::Final);
     }
-    let next = retry.policy.next_attempt(id, retry.number, now_ms);
+    let next = next_attempt(&retry.policy, id, retry.number, requested_delay_ms(state, record)?, now_ms);
     record.annotations.set(annotation::NEXT_ATTEMPT, id_json(next));
     let retry = RetryState { number: retry.number + 1, due_ms: Some(next.unix_ms()), ..retry };
     schedule(state, &id, next, &retry, None, batch)?;
@@ -131,6 +131,55 @@ pub fn end_attempt(
         ordering::transfer(state, &unfinished.namespace, id, next)?;
     }
     Ok(Outcome::Retried)
+}
+
+/// The state with which the work of `record` goes on to a retry or a dead letter. `None` if it has its outcome, or keeps
+/// no input. `stored` is its entry in [`Retries`].
+fn retry_of_failure(
+    state: &impl ReadState,
+    record: &Activation,
+    stored: Option<RetryState>,
+) -> Result<Option<RetryState>, StoreError> {
+    let id = record.activation_id;
+    if record.response.status == ActivationStatus::Success
+        || record.response.is_cancelled()
+        || record.annotations.get(annotation::WITHDRAWN).is_some()
+        || is_final(state, record)?
+    {
+        return Ok(None);
+    }
+    if stored.is_some() {
+        return Ok(stored);
+    }
+    // Work without a policy has no entry, so that its success costs no write.
+    let terms = payloads::work(state, &id)?.and_then(|work| RetryTerms::of(&work));
+    let keeps_input = terms.is_some_and(|terms| matches!(terms.when_full, WhenFull::DropLetter { .. }));
+    Ok(keeps_input.then(|| RetryState::first(id, RetryPolicy::ONCE)))
+}
+
+/// Whether the error of `record` is the outcome of its work.
+pub fn is_final(state: &impl ReadState, record: &Activation) -> Result<bool, StoreError> {
+    Ok(record.annotations.get(annotation::FINAL_ERROR).is_some() && rules(state)?.follows_outcomes)
+}
+
+/// How long the error of `record` asks the next attempt to wait.
+pub fn requested_delay_ms(state: &impl ReadState, record: &Activation) -> Result<Option<u64>, StoreError> {
+    let Some(delay) = record.annotations.get(annotation::RETRY_AFTER) else { return Ok(None) };
+    Ok(if rules(state)?.follows_outcomes { delay.read().ok() } else { None })
+}
+
+/// The attempt that follows `failed`, which was attempt `number`. A `requested_ms` replaces the backoff of `policy`.
+pub fn next_attempt(
+    policy: &RetryPolicy,
+    failed: ActivationId,
+    number: u32,
+    requested_ms: Option<u64>,
+    now_ms: u64,
+) -> ActivationId {
+    match requested_ms {
+        Some(delay_ms) => RetryPolicy::attempt_after(failed, delay_ms, now_ms),
+        None => policy.next_attempt(failed, number, now_ms),
+    }
 }
 
 /// Makes the payload stored under `from` the unowned attempt `id`. With `terms`, it goes behind the unfinished work of

@@ -17,7 +17,7 @@ use super::{
     incidents::FinalOutcome,
     maps::{self, ItemEnd},
     ordering, records,
-    retries::{self, Outcome},
+    retries::{self, Outcome, Receiver},
 };
 use crate::{
     apply::{self, State},
@@ -37,7 +37,9 @@ pub fn accept(
     if let Some(refusal) = accepted::refusal(state, now_ms, &new.if_lost, accept.backlog_limit, batch)? {
         return Ok(refusal);
     }
-    if let Some(refusal) = dead_letters::refusal(state, &new.if_lost.namespace, &new.work)? {
+    if let Some(refusal) =
+        dead_letters::refusal(state, accept.step.enclosing.last().unwrap_or(&new.if_lost), &new.work)?
+    {
         return Ok(refusal);
     }
     insert(state, accept.owner, &accept.step, batch)?;
@@ -71,7 +73,11 @@ pub fn advance(
     }
     match (current, finished.first_mut().filter(|step| step.record.activation_id == advance.current)) {
         (Some(unfinished), Some(step)) => {
-            if let Outcome::Retried = retries::end_attempt(state, now_ms, &unfinished, &mut step.record, batch)? {
+            // Only a conductor continues a flow after a failure.
+            let receiver = if advance.next.is_some() { Receiver::Conductor } else { Receiver::Nobody };
+            if let Outcome::Retried =
+                retries::end_attempt(state, now_ms, &unfinished, &mut step.record, receiver, batch)?
+            {
                 records::finish(state, step, batch)?;
                 return Ok(ShardReply::Retry(RetryReply::StepRetried));
             }
@@ -140,8 +146,9 @@ pub fn fail(
 
 fn insert(state: &mut impl State, owner: SessionId, step: &Step, batch: &mut Batch) -> Result<(), StoreError> {
     let new = &step.work;
-    accepted::insert(state, owner, &new.work, &new.if_lost, new.started, batch)?;
+    // The parent comes first, because the step's policy can depend on the share of its outermost flow.
     apply::put::<Parents>(state, &new.if_lost.activation_id, &Parent::Flows(step.enclosing.clone()));
+    accepted::insert(state, owner, &new.work, &new.if_lost, new.started, batch)?;
     lookups::add_step(state, &step.enclosing, new.if_lost.activation_id)?;
     maps::track_step(state, &step.enclosing, new.if_lost.activation_id)
 }

@@ -1,5 +1,6 @@
 //! `whisp dlq`: the dead letters of the key's namespace.
 
+mod filters;
 mod redrive_all;
 
 use std::{thread, time::Duration};
@@ -10,7 +11,7 @@ use whisp_public_api::bodies::{
     dead_letters::{DeadLetterCount, DeadLetterDocument, PurgedDeadLetters},
 };
 
-use self::redrive_all::redrive_all;
+use self::{filters::Filters, redrive_all::redrive_all};
 use super::table::{cell, print_table, time_cell};
 use crate::{Client, Connection, DEFAULT_NAMESPACE, Error, Route, output};
 
@@ -27,6 +28,8 @@ pub enum Command {
         /// Begin after this dead letter
         #[arg(long, value_name = "ID", value_parser = parse_id)]
         after: Option<String>,
+        #[command(flatten)]
+        filters: Filters,
         #[command(flatten)]
         connection: Connection,
     },
@@ -47,18 +50,20 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 pub struct Selection {
     /// The activation IDs of their first attempts
-    #[arg(value_name = "ID", value_parser = parse_id, required_unless_present = "all")]
+    #[arg(value_name = "ID", value_parser = parse_id, required_unless_present_any = ["all", "filters"], conflicts_with = "filters")]
     ids: Vec<String>,
-    /// All dead letters of the namespace
+    /// All dead letters of the namespace, unless other flags select some
     #[arg(long, conflicts_with = "ids")]
     all: bool,
+    #[command(flatten)]
+    filters: Filters,
     #[command(flatten)]
     connection: Connection,
 }
 
 pub fn run(command: Command) -> Result<(), Error> {
     match command {
-        Command::List { limit, after, connection } => list(&connection, limit, after.as_deref()),
+        Command::List { limit, after, filters, connection } => list(&connection, &filters, limit, after.as_deref()),
         Command::Show { id, connection } => {
             let letter = connection.client()?.get_as::<Box<RawValue>>(&route().join(&id));
             output::json(&letter.map_err(|error| error.context(format!("Unable to get dead letter {id}")))?)
@@ -68,9 +73,10 @@ pub fn run(command: Command) -> Result<(), Error> {
     }
 }
 
-fn list(connection: &Connection, limit: u32, after: Option<&str>) -> Result<(), Error> {
+fn list(connection: &Connection, filters: &Filters, limit: u32, after: Option<&str>) -> Result<(), Error> {
     let client = connection.client()?;
-    let page = after.into_iter().fold(route().query("limit", limit), |route, id| route.query("after", id));
+    let page =
+        after.into_iter().fold(filters.route(&client)?.query("limit", limit), |route, id| route.query("after", id));
     if connection.json {
         return output::json(&client.get_as::<Box<RawValue>>(&page).map_err(unable_to_list)?);
     }
@@ -82,18 +88,35 @@ fn list(connection: &Connection, limit: u32, after: Option<&str>) -> Result<(), 
     };
     let rows: Vec<DeadLetterDocument> = client.get_as(&page).map_err(unable_to_list)?;
     print_table(&["ID", "FAILED", "ACTION", "ATTEMPTS", "ERROR"], rows.into_iter().map(row))?;
-    if client.get_as::<DeadLetterCount>(&route().query("count", true)).map_err(unable_to_list)?.full {
+    warn_of_limits(client.get_as(&route().query("count", true)).map_err(unable_to_list)?);
+    Ok(())
+}
+
+fn warn_of_limits(count: DeadLetterCount) {
+    if count.full && count.functions.is_none() {
         output::warning("The list is full, so new retryable work is refused; redrive or purge dead letters");
     }
-    Ok(())
+    for function in count.functions.into_iter().flatten().filter(|it| it.full || it.dropped > 0) {
+        let consequence = match (function.expires, function.full) {
+            (false, _) => "is at its limit of dead letters, so its new work is refused".to_owned(),
+            (true, true) if function.dropped == 0 => {
+                "is at its limit of dead letters, so it keeps no further input".to_owned()
+            }
+            (true, _) => format!(
+                "has lost the input of {} at its limit of dead letters",
+                output::counted(function.dropped, "failed call")
+            ),
+        };
+        output::warning(format_args!("{} {consequence}; redrive or purge them", cell(&function.name)));
+    }
 }
 
 impl Selection {
     fn redrive(self) -> Result<(), Error> {
         let client = self.connection.client()?;
         // Listed once, so that work that fails again is not redriven forever.
-        let letters: Vec<DeadLetterDocument> = if self.all {
-            client.get_as(&route().query("orderingKeys", true)).map_err(unable_to_list)?
+        let letters: Vec<DeadLetterDocument> = if self.ids.is_empty() {
+            client.get_as(&self.filters.route(&client)?.query("orderingKeys", true)).map_err(unable_to_list)?
         } else {
             Vec::new()
         };
@@ -114,22 +137,22 @@ impl Selection {
                 self.say(&format!("redrove {id} with id {}", cell(&new.activation_id)))
             })
         };
-        let ended = if self.all {
+        let ended = if self.ids.is_empty() {
             redrive_all(&letters, redrive, wait)
         } else {
             self.ids.iter().try_for_each(|id| redrive(id))
         };
         if self.connection.json {
             output::json(&redriven)?;
-        } else if self.all && letters.is_empty() {
-            output::ok("there are no dead letters")?;
+        } else if self.ids.is_empty() && letters.is_empty() {
+            output::ok(if self.filters.is_empty() { "there are no dead letters" } else { "no dead letter matches" })?;
         }
         ended.and(outcome)
     }
 
     fn purge(self) -> Result<(), Error> {
         let client = self.connection.client()?;
-        let mut purged = if self.all { purge_all(&client)? } else { 0 };
+        let mut purged = if self.ids.is_empty() { purge_all(&client, &self.filters)? } else { 0 };
         let mut outcome = Ok(());
         let ended = self.ids.iter().try_for_each(|id| {
             for_letter("purge", id, &mut outcome, || {
@@ -140,7 +163,7 @@ impl Selection {
         });
         if self.connection.json {
             output::json(&PurgedDeadLetters { purged })?;
-        } else if self.all {
+        } else if self.ids.is_empty() {
             output::ok(format!("purged {}", output::counted(purged, "dead letter")))?;
         }
         ended.and(outcome)
@@ -168,8 +191,9 @@ fn for_letter(
     }
 }
 
-fn purge_all(client: &Client) -> Result<u64, Error> {
-    let reply = client.delete(&route()).map_err(|error| error.context("Unable to purge the dead letters"))?;
+fn purge_all(client: &Client, filters: &Filters) -> Result<u64, Error> {
+    let reply =
+        client.delete(&filters.route(client)?).map_err(|error| error.context("Unable to purge the dead letters"))?;
     Ok(reply.json::<PurgedDeadLetters>()?.purged)
 }
 

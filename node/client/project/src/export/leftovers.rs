@@ -48,7 +48,10 @@ pub(super) fn find(host: &Host, named: &Named) -> Result<Vec<(Omission, String)>
         (Omission::Work, route("delayed-calls").query("count", true), "activations", "the delayed calls"),
         (Omission::Work, route("dead-letters").query("count", true), "count", "the dead letters"),
     ] {
-        if let Some(count @ 1..) = read(host, &route)?[member].as_u64() {
+        let answer = read(host, &route)?;
+        // The dead letters that expire are like the records, which no export has.
+        let expiring = answer["expiring"].as_u64().unwrap_or(0);
+        if let Some(count @ 1..) = answer[member].as_u64().map(|count| count.saturating_sub(expiring)) {
             found.push((kind, format!("{what} are left out ({count})")));
         }
     }

@@ -139,6 +139,8 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
             Found::OrderingAdmission(reader.ordering_refusal(&namespace, fires)?.map(Box::new))
         }
         Query::DeadLetters(query) => Found::DeadLetters(reader.dead_letters(&query)?),
+        Query::LetterShares { namespace, letters } => Found::LetterShares(reader.letter_shares(&namespace, &letters)?),
+        Query::ShareUsage { namespace } => Found::ShareUsage(reader.share_usage(&namespace)?),
         Query::Delayed(query) => Found::Delayed(reader.delayed_calls(&query)?),
         Query::Waiting(query) => Found::Waiting(reader.waiting_work(&query)?),
         Query::Attempt { id } => Found::Count(reader.attempt_number(&id)?.map_or(0, u64::from)),

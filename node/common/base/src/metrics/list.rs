@@ -182,7 +182,7 @@ metrics! {
     DEAD_LETTERS: Gauge "whisp_dead_letters" [] "Dead letters in shards that this node leads";
     DEAD_LETTER_BYTES: Gauge "whisp_dead_letter_bytes" [] "Stored size of those dead letters' payloads";
     DEAD_LETTERS_FULL: Gauge "whisp_dead_letter_full_namespaces" []
-        "Namespaces in those shards whose dead letters are at their limit";
+        "Namespaces in those shards in which a function with retries is at its limit of dead letters";
     DEAD_LETTER_REFUSALS: Counter "whisp_dead_letter_refusals_total" []
         "Invocations, fires and batches of feed events refused because of that limit";
     DEAD_LETTERS_REDRIVEN: Counter "whisp_dead_letter_redrives_total" [] "Dead letters redriven through this node";

@@ -7,6 +7,7 @@ use protocol::{
     call::ActionCall,
     command::{Accept, ShardOp, ShardReply},
     idempotency::{KeyClaim, Keyed},
+    letter_share::namespace_limit,
     ordering,
     retry::{DeadLetterSize, RetryTerms},
     work::{AcceptStep, NewWork},
@@ -30,12 +31,7 @@ use super::{
     payload::{self, record_if_lost},
     queueing::{ReservedContainer, release},
 };
-use crate::{
-    FULL_PAUSE, InvocationError, Invoked,
-    flow::{self, retries::Unconfirmed},
-    job::Job,
-    start,
-};
+use crate::{FULL_PAUSE, InvocationError, Invoked, flow::retries::Unconfirmed, job::Job, start};
 
 /// Work that starts with its acceptance is stored without its arguments. Larger ones are always stored, so that a warm
 /// container does not decide whether they fit in a Raft entry.
@@ -173,18 +169,6 @@ impl Backlog {
         }
     }
 
-    pub async fn terms_of(&self, job: &Job, action: Option<&ResolvedAction>) -> Option<RetryTerms> {
-        let entities = &self.context.entities;
-        let may_retry_later = match (&job.flow, action) {
-            (Some(flow), _) => Box::pin(flow::retries::may_retry_later(entities, flow)).await,
-            (None, Some(action)) if action.action_type != ActionType::Primitive => {
-                Box::pin(flow::retries::may_retry_steps(entities, &job.work.namespace, action)).await
-            }
-            (None, _) => false,
-        };
-        self.retry_terms(action, job.flow.as_deref(), may_retry_later)
-    }
-
     /// Containers bound the work that `is_under_way`, unless it has `terms`: an attempt in backoff holds none.
     fn backlog_limit(&self, terms: Option<RetryTerms>, is_under_way: bool) -> u32 {
         let is_exempt = is_under_way && (terms.is_none() || mistakes::makes(Mistake::IgnoresBacklogLimit));
@@ -280,10 +264,14 @@ impl Backlog {
         }
     }
 
-    /// Counts and describes the refusal of work in a namespace whose dead letters have `size`.
+    /// Counts and describes the refusal of work because the dead letters of its function or its namespace have `size`.
     pub fn dead_letters_full(&self, size: DeadLetterSize) -> InvocationError {
         self.dead_letters.refusals.inc();
-        InvocationError::DeadLettersFull { size, limit: self.dead_letters.limit() }
+        let (of_function, of_namespace) = (self.dead_letters.limit(), namespace_limit(self.dead_letters.limit()));
+        InvocationError::DeadLettersFull {
+            size,
+            limit: if size.reaches(&of_namespace) { of_namespace } else { of_function },
+        }
     }
 }
 

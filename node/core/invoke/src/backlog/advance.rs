@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     InvocationError, Invoked,
-    flow::{self, Mode, NextStep, OutsideNames, Transition},
+    flow::{self, Mode, NextStep, OnFailure, OutsideNames, Transition},
     job::{Job, failure},
     start::Visibility,
 };
@@ -48,16 +48,17 @@ struct Current<'a> {
 }
 
 impl Backlog {
-    /// Accepts a call of the flow `action`, and binds `key` to it. Not cancel safe, like [`Self::accept`].
+    /// Accepts `job`, a call of the flow `action`, and binds `key` to it. Not cancel safe, like [`Self::accept`].
     pub async fn accept_flow(
         self: Arc<Self>,
-        work: ActionCall,
+        job: Job,
         action: Arc<ResolvedAction>,
         key: Option<KeyClaim>,
     ) -> Result<Invoked, InvocationError> {
-        let id = work.activation_id;
-        let transition =
-            flow::begin(&self.context.entities, &work, &action, OutsideNames::default(), Mode::Accepted(None)).await;
+        let (id, work) = (job.work.activation_id, job.work);
+        let keeps_input = job.keeps_input && self.keeps_inputs(&work.namespace);
+        let mode = Mode::Accepted(OnFailure { policy: None, keeps_input });
+        let transition = flow::begin(&self.context.entities, &work, &action, OutsideNames::default(), mode).await;
         let is_retried = transition.failure.is_some() && retry_policy::of(&action.action.annotations).is_some();
         let (finished, next) = transition.split();
         let (job, action) = match next {
@@ -105,7 +106,8 @@ impl Backlog {
             None => {
                 let of_fire = |parameters| OutsideNames::of_fired_flow(&work.arguments, parameters, work.sender());
                 let outside = job.trigger_parameters.as_ref().map(of_fire).unwrap_or_default();
-                (flow::begin(entities, work, action, outside, Mode::Accepted(policy)).await, false)
+                let mode = Mode::Accepted(OnFailure { policy, keeps_input: job.keeps_input });
+                (flow::begin(entities, work, action, outside, mode).await, false)
             }
             Some(flow) => (flow::repeat(entities, work, Flow::clone(flow), policy).await, flow.blocking),
         };
@@ -141,7 +143,8 @@ impl Backlog {
         // A flow that has begun has its record, even if its user was blocked since.
         let visibility = if flow.steps > 1 { Visibility::Normal } else { visibility };
         let flow = Arc::unwrap_or_clone(flow);
-        let transition = flow::resume(&self.context.entities, work, flow, &record, Mode::Accepted(None)).await;
+        let transition =
+            flow::resume(&self.context.entities, work, flow, &record, Mode::Accepted(OnFailure::default())).await;
         let finish = Finish { session: session.id, record, log_parts: 0, store };
         match self.unless_given_up(self.context.records.send_logs_ahead(finish)).await {
             Some(Ok(finish)) => {
@@ -250,7 +253,7 @@ impl Backlog {
         }
         let next = next.and_then(|Candidate { job, action, started, .. }| {
             let (flow, action) = (job.flow.as_deref()?, action.as_deref());
-            let terms = self.retry_terms(action, Some(flow), false);
+            let terms = self.step_terms(action, flow, false);
             Some(payload::step(self.new_work(job, action, terms, *started), flow))
         });
         ShardOp::Advance(Arc::new(Advance { session, current: caller.activation_id, finished, next }))

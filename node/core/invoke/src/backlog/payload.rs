@@ -1,6 +1,6 @@
 //! Converts between a [`Job`] and the [`Envelope`] that its shard stores.
 //!
-//! Retryable work is stored without the parameters of its action. Each attempt adds the current ones, so a corrected
+//! Work that may become a dead letter is stored without the parameters of its action. Each attempt adds the current ones, so a corrected
 //! parameter applies to retries and redrives, and a dead letter holds only what the caller sent. Ordered work is
 //! stored in the same way, because a flow with an ordering key is expanded only when its turn comes, and so is a delayed call.
 
@@ -16,7 +16,7 @@ use protocol::{
     flow::Flow,
     map::{ItemTerms, SharedParameters},
     messages,
-    retry::{RetryPolicy, RetryTerms, WhenFull},
+    retry::{RetryPolicy, RetryTerms},
     work::{FireInput, NewWork, Step},
 };
 use whisp_base::clock;
@@ -25,7 +25,6 @@ use whisp_containers::kinds::BUILTIN;
 use whisp_entities::{
     arguments::{overlay, rule_payload},
     resolved::{ActionType, ResolvedAction},
-    retry_policy,
 };
 
 use super::{Backlog, legacy_fires};
@@ -48,28 +47,7 @@ pub(super) struct Loaded {
 }
 
 impl Backlog {
-    /// The terms on which the shard accepts work of `action`, which is a step if there is a `flow`.
-    ///
-    /// A later step cannot be refused, so a flow that `may_retry_later` is refused at its start while the dead letters
-    /// are full.
-    pub fn retry_terms(
-        &self,
-        action: Option<&ResolvedAction>,
-        flow: Option<&Flow>,
-        may_retry_later: bool,
-    ) -> Option<RetryTerms> {
-        let own = action.and_then(|action| retry_policy::of(&action.action.annotations));
-        let policy = own.or_else(|| flow::retries::policy(flow?));
-        if policy.is_none() && !may_retry_later || flow.is_some_and(flow::retries::is_unretried) {
-            return None;
-        }
-        // Otherwise blocking calls, which a full list cannot stop, could grow it without bound.
-        let when_full =
-            if flow.is_some_and(flow::retries::is_unconfirmed) { WhenFull::RunOnce } else { WhenFull::Refuse };
-        Some(RetryTerms { policy, limit: self.dead_letters.limit(), when_full })
-    }
-
-    /// `job` as its shard stores it. Work that has `started` needs no input unless it is retryable.
+    /// `job` as its shard stores it. Work that has `started` needs no input unless it may become a dead letter.
     pub fn new_work(
         &self,
         job: &Job,
@@ -77,9 +55,9 @@ impl Backlog {
         terms: Option<RetryTerms>,
         started: bool,
     ) -> NewWork {
-        let is_retryable = terms.is_some_and(|terms| terms.policy.is_some());
-        let work = (is_retryable || !started).then(|| {
-            let strips = is_retryable || job.ordering.is_some();
+        let keeps_input = terms.is_some_and(|terms| terms.keeps_input());
+        let work = (keeps_input || !started).then(|| {
+            let strips = keeps_input || job.ordering.is_some();
             let stripped = action.filter(|_| strips).and_then(|action| own_arguments(job, action));
             let input = self.own_input(job, action, stripped.as_deref().unwrap_or(&job.work.arguments));
             Work::new(&job.work, input, job.flow.clone())
@@ -149,10 +127,11 @@ impl Backlog {
     pub(super) async fn load(&self, waiting: Waiting) -> Option<Loaded> {
         let Envelope { ordering, terms, work } = self.read(waiting).await?;
         let (stored, policy) = (work?, terms.and_then(|terms| terms.policy));
-        let mut job = Job::new(stored.call(), stored.flow);
+        let keeps_input = terms.is_some_and(|terms| terms.keeps_input());
+        let mut job = Job { keeps_input, ..Job::new(stored.call(), stored.flow) };
         let (input, origin) = match stored.input {
             Input::Own { arguments, init_env } => {
-                let is_unmerged = policy.is_some() || ordering.is_some();
+                let is_unmerged = keeps_input || ordering.is_some();
                 (self.unseal_own(stored.id, arguments, init_env), is_unmerged.then_some(Origin::Attempt))
             }
             Input::Delayed { arguments, init_env } => {

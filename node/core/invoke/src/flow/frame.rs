@@ -18,7 +18,7 @@ use whisp_entities::{
     retry_policy,
 };
 
-use super::{outside, passed_error};
+use super::{conductor_version, outside, passed_error, retries::KEEPS_INPUT};
 use crate::job::failure;
 use whisp_records::{activations::record::caused_by, web};
 
@@ -85,9 +85,10 @@ pub(super) fn written_at(frame: &Frame) -> Revision {
 /// The record of `frame`, which ends with `response`.
 pub(super) fn close(frame: Frame, response: Response) -> Activation {
     let mut record = frame.record;
-    record.annotations.remove(outside::ANNOTATION);
-    record.annotations.remove(passed_error::ANNOTATION);
-    record.annotations.remove(WRITTEN_AT);
+    for name in [outside::ANNOTATION, passed_error::ANNOTATION, conductor_version::ANNOTATION, KEEPS_INPUT, WRITTEN_AT]
+    {
+        record.annotations.remove(name);
+    }
     if let Some(memory_mb) = frame.max_memory_mb {
         record.annotations.set("limits", limits_annotation(&ActionLimits { memory_mb, ..frame.limits }));
     }

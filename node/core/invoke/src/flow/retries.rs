@@ -1,4 +1,4 @@
-//! Which steps of a flow are retried.
+//! Which steps of a flow are retried, and which leave a dead letter.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -6,7 +6,7 @@ use protocol::{
     Activation, EntityName, FullyQualifiedName, RawJson,
     call_stats::http_status,
     entity::Exec,
-    flow::{Flow, Frame, Progress},
+    flow::{Awaiting, Flow, Frame, Progress},
     retry::{
         RetryPolicy,
         annotation::{UNCONFIRMED, UNRETRIED},
@@ -18,8 +18,11 @@ use whisp_entities::{
     retry_policy,
 };
 
+use super::OnFailure;
 use whisp_records::web::HttpOutcome;
 
+/// Marks a running frame whose steps [keep their input](keeps_input).
+pub(super) const KEEPS_INPUT: &str = "keepsInput";
 /// The search for a retryable component gives up after this many actions, and assumes that there is one.
 const MAX_SEARCHED: usize = 1000;
 
@@ -38,9 +41,24 @@ pub(crate) fn policy(flow: &Flow) -> Option<RetryPolicy> {
     policy.filter(|_| !is_unretried(flow))
 }
 
-/// Gives the innermost frame of `flow` the `inherited` policy, unless it has one.
-pub(super) fn inherit(flow: &mut Flow, inherited: Option<RetryPolicy>) {
-    if let Some(RetryPolicy { max, backoff_ms }) = inherited.filter(|_| policy(flow).is_none()) {
+/// Whether the steps of `flow` keep their input even without a policy.
+pub(crate) fn keeps_input(flow: &Flow) -> bool {
+    frames(flow).any(|frame| frame.record.annotations.get(KEEPS_INPUT).is_some())
+}
+
+/// Whether a failure of the next step would leave a dead letter without a policy, because no conductor would receive it.
+pub(super) fn leaves_letter(flow: &Flow) -> bool {
+    let awaits_component =
+        |frame: &Frame| matches!(frame.progress, Progress::Composition { awaiting: Awaiting::Component { .. }, .. });
+    keeps_input(flow) && !frames(flow).any(awaits_component)
+}
+
+/// Gives the innermost frame of `flow` the `inherited` terms. Its own policy takes precedence.
+pub(super) fn inherit(flow: &mut Flow, inherited: OnFailure) {
+    if inherited.keeps_input {
+        flow.top.record.annotations.set(KEEPS_INPUT, true);
+    }
+    if let Some(RetryPolicy { max, backoff_ms }) = inherited.policy.filter(|_| policy(flow).is_none()) {
         let annotation = serde_json::json!({ "max": max, "backoff": format!("{backoff_ms}ms") });
         flow.top.record.annotations.set(retry_policy::ANNOTATION, RawJson::from(annotation));
     }

@@ -67,7 +67,7 @@ impl DelayedCalls<'_> {
         work.activation_id = id;
         context.check_space(&work.namespace)?;
         let _permit = context.reserve_arguments(&work)?;
-        let job = Job::new(work, None);
+        let job = Job { keeps_input: true, ..Job::new(work, None) };
         let terms = backlog.terms_of(&job, Some(&action)).await;
         let NewWork { work, if_lost, .. } = backlog.delayed_work(&job, &action, terms);
         let limit: DelayedSize = *quota.limit;

@@ -153,7 +153,7 @@ impl Invoker {
             lineage.chain.sender = Some(firing.sender);
             let work = ActionCall { activation_id, lineage, ..by_same_caller(&fire, action) };
             let if_lost = record_if_lost(&work, Some(action), clock::unix_ms());
-            let terms = self.0.backlog.retry_terms(Some(action), None, *may_retry_steps);
+            let terms = self.0.backlog.background_terms(&work.namespace, action, *may_retry_steps);
             let ordering = outcome.ordering_terms(&firing.trigger.name, &firing.payload, firing.source_keys.as_ref());
             let stored = Envelope { ordering, terms, work: Some(Work::new(&work, Input::Fire(id), None)) }.encode();
             let started = !outcome.is_ordered() && claim(work, action);

@@ -25,13 +25,14 @@ impl Invoker {
     ) -> Result<ActivationId, InvocationError> {
         let (context, backlog) = (&self.0.context, Arc::clone(&self.0.backlog));
         let (tasks, _under_way) = (&context.tasks, context.enter()?);
+        let keeps_input = invocation.blocking.is_none();
         let (work, action) = self.new_work(invocation);
-        let id = work.activation_id;
+        let (id, job) = (work.activation_id, Job { keeps_input, ..Job::new(work, None) });
         if action.action_type == ActionType::Primitive {
-            let permit = context.reserve_arguments(&work)?;
-            DetachOnDrop::new(backlog.accept(Job::new(work, None), Some(action), permit, Some(key)), tasks).await?;
+            let permit = context.reserve_arguments(&job.work)?;
+            DetachOnDrop::new(backlog.accept(job, Some(action), permit, Some(key)), tasks).await?;
         } else {
-            DetachOnDrop::new(backlog.accept_flow(work, action, Some(key)), tasks).await?;
+            DetachOnDrop::new(backlog.accept_flow(job, action, Some(key)), tasks).await?;
         }
         Ok(id)
     }

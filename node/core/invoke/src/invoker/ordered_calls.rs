@@ -37,10 +37,11 @@ impl Invoker {
     ) -> Result<ActivationId, InvocationError> {
         let (context, backlog) = (&self.0.context, Arc::clone(&self.0.backlog));
         let _under_way = context.enter()?;
+        let keeps_input = invocation.blocking.is_none();
         let (work, action) = self.new_work(invocation);
         let id = work.activation_id;
         let permit = context.reserve_arguments(&work)?;
-        let job = Job { ordering: Some(Box::new(terms)), ..Job::new(work, None) };
+        let job = Job { ordering: Some(Box::new(terms)), keeps_input, ..Job::new(work, None) };
         DetachOnDrop::new(backlog.accept(job, Some(action), permit, claim), &context.tasks).await?;
         Ok(id)
     }

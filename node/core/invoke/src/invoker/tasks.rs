@@ -8,7 +8,7 @@ use protocol::{
     call::{ActionCall, Caller, Lineage, TaskStart, Version},
     cancel::ActiveQuery,
     idempotency::{KeyClaim, Outcome},
-    retry::{RetryTerms, WhenFull},
+    retry::RetryTerms,
     task::Task,
     work::NewWork,
 };
@@ -17,7 +17,7 @@ use whisp_cluster::raft::ProposeError;
 use whisp_entities::resolved::ResolvedAction;
 
 use super::Invoker;
-use crate::{InvocationError, context::DetachOnDrop, job::Job, task_spec::TaskSpec};
+use crate::{InvocationError, context::DetachOnDrop, flow::OnFailure, job::Job, task_spec::TaskSpec};
 
 /// A task that has not been proposed.
 struct NewTask {
@@ -93,11 +93,12 @@ impl Invoker {
         let lineage = Lineage::of_task(id, &if is_interactive { TaskStart::Interactive } else { TaskStart::Other });
         let call = ActionCall::new(id, app.action.fqn(), version, caller.clone(), lineage);
         let work = ActionCall { received_ms: clock::unix_ms(), ..call };
-        let limit = self.0.backlog.dead_letters.limit();
+        // The user of an interactive task sees its failure, and that of a release fails its rollout.
+        let keeps_input = !is_interactive && !task.is_release() && self.0.backlog.keeps_inputs(&caller.namespace);
         NewTask {
             app: app.for_task(&task),
             job: Job { task: Some(task), ..Job::new(work, None) },
-            terms: retries.map(|policy| RetryTerms { policy: Some(policy), limit, when_full: WhenFull::Refuse }),
+            terms: self.0.backlog.terms(OnFailure { policy: retries, keeps_input }, false),
         }
     }
 

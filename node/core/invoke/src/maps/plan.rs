@@ -189,7 +189,7 @@ impl Planner {
         name: &FullyQualifiedName,
     ) -> Result<WorkTemplate, EntityError> {
         let action = self.context.entities.resolve(&requester.identity.namespace, name).await?.routed();
-        let terms = self.backlog.retry_terms(Some(&action), None, false);
+        let terms = self.backlog.background_terms(&requester.identity.namespace, &action, false);
         Ok(template(&requester.call(id, &action, requester.map_depth()), &action, terms))
     }
 

@@ -1,7 +1,9 @@
 //! Reads and purges the dead letters of a namespace. The shard creates them, and the invoker redrives them.
 
 mod document;
+mod listing;
 mod metrics;
+mod selection;
 
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use protocol::{
     ActivationId, EntityName,
     command::{ShardOp, ShardReply},
+    letter_share::{self, LetterKind, Share},
     peer::leader::{Found, Query},
     retry::{
         DeadLetter, DeadLetterPage, DeadLetterQuery, DeadLetterSize, PageStart, RetryOp, RetryReply, StoredPayload,
@@ -16,11 +19,12 @@ use protocol::{
 };
 use whisp_base::live::LiveSetting;
 use whisp_cluster::raft::{Groups, ProposeError};
+use whisp_public_api::bodies::dead_letters::{DeadLetterCount, FunctionLetters};
 
-pub use self::document::document;
+pub use self::{listing::Listing, selection::Selection};
 
 /// Dead letters that one read or purge handles.
-pub const PAGE: u32 = 200;
+const PAGE: u32 = 200;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -33,7 +37,7 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// Also registers the metrics. `limit` applies to each namespace.
+    /// Also registers the metrics. `limit` applies to each [share](letter_share).
     pub fn register(groups: Groups, limit: LiveSetting<DeadLetterSize>, registry: &mut Registry) -> Self {
         let (purged, redriven, refusals) = Default::default();
         let dead_letters = Self { groups, limit, purged, redriven, refusals };
@@ -52,8 +56,54 @@ impl DeadLetters {
     pub async fn page(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, ProposeError> {
         match self.groups.query(self.groups.shard_of(&query.namespace), Query::DeadLetters(query)).await? {
             Found::DeadLetters(page) => Ok(page),
-            _ => Err(ProposeError::Fatal("unexpected reply to a query of dead letters".to_owned())),
+            _ => Err(unexpected()),
         }
+    }
+
+    /// The share of each of `letters`, if it has one.
+    async fn shares(
+        &self,
+        namespace: &EntityName,
+        letters: Vec<ActivationId>,
+    ) -> Result<Vec<Option<Share>>, ProposeError> {
+        if letters.is_empty() || !self.groups.has_level(letter_share::LEVEL) {
+            return Ok(vec![None; letters.len()]);
+        }
+        let query = Query::LetterShares { namespace: namespace.clone(), letters };
+        match self.groups.query(self.groups.shard_of(namespace), query).await? {
+            Found::LetterShares(shares) => Ok(shares),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// The size of the letters of `namespace` and of each of its functions.
+    pub async fn count(&self, namespace: &EntityName) -> Result<DeadLetterCount, ProposeError> {
+        let (size, limit) = (self.size(namespace).await?, self.limit());
+        let mut count = DeadLetterCount {
+            count: size.count,
+            bytes: size.bytes,
+            max_count: limit.count,
+            max_bytes: limit.bytes,
+            full: size.reaches(&limit),
+            ..DeadLetterCount::default()
+        };
+        if self.groups.has_level(letter_share::LEVEL) {
+            let query = Query::ShareUsage { namespace: namespace.clone() };
+            let Found::ShareUsage(usage) = self.groups.query(self.groups.shard_of(namespace), query).await? else {
+                return Err(unexpected());
+            };
+            let functions = usage.shares.iter().map(|entry @ (share, used)| FunctionLetters {
+                name: share.function.clone(),
+                expires: share.kind == LetterKind::Unretried,
+                count: used.size.count,
+                bytes: used.size.bytes,
+                dropped: used.dropped,
+                full: usage.is_full(entry, limit),
+            });
+            count.functions = Some(functions.collect());
+            (count.expiring, count.full) = (usage.totals.unretried.count, usage.refuses_work(limit));
+        }
+        Ok(count)
     }
 
     pub async fn size(&self, namespace: &EntityName) -> Result<DeadLetterSize, ProposeError> {
@@ -113,6 +163,10 @@ impl DeadLetters {
             reply => Err(ProposeError::Fatal(format!("unexpected reply to a purge: {reply:?}"))),
         }
     }
+}
+
+fn unexpected() -> ProposeError {
+    ProposeError::Fatal("unexpected reply to a query of dead letters".to_owned())
 }
 
 fn without_payloads(namespace: &EntityName, start: PageStart, limit: u32) -> DeadLetterQuery {

@@ -1,4 +1,4 @@
-//! Deletes expired records, whole UTC days at a time, and expired idempotency keys.
+//! Deletes expired records, whole UTC days at a time and with their dead letters, and expired idempotency keys.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use protocol::{
     codec,
     command::{MetaKey, MetaOp, ShardOp, ShardReply},
     level::FeatureLevel,
+    retry::RetryReply,
 };
 use whisp_base::{background, clock, live::LiveSetting, test_hooks};
 use whisp_cluster::{
@@ -107,7 +108,13 @@ async fn expire_records(groups: &Groups, now_ms: u64, retention: Duration) {
 
 async fn drop_before(groups: &Groups, day: u32) {
     for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
-        match groups.propose_shard(shard, ShardOp::DropBefore { day }).await {
+        let outcome = loop {
+            match groups.propose_shard(shard, ShardOp::DropBefore { day }).await {
+                Ok(ShardReply::Retry(RetryReply::MoreExpired)) => {}
+                outcome => break outcome,
+            }
+        };
+        match outcome {
             Ok(ShardReply::DroppedBefore) => {}
             Ok(reply) => {
                 tracing::warn!(

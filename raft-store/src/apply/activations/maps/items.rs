@@ -11,7 +11,12 @@ use super::{MapEditor, diagnosis};
 use crate::{
     apply::{
         self, State,
-        activations::{Batch, error_cause, incidents::FinalOutcome, retries::take, rules, usage},
+        activations::{
+            Batch, error_cause,
+            incidents::FinalOutcome,
+            retries::{self, take},
+            rules, usage,
+        },
     },
     error::StoreError,
     key_spaces::{MapItem, MapItems, MapWindows, Maps, Parent, Parents},
@@ -31,6 +36,9 @@ pub struct ItemEnd {
     /// The value of [`FAILED_TO_START`].
     pub(super) failed_start_hosts: Option<u32>,
     pub(super) is_returned: bool,
+    /// What its error says about further attempts.
+    pub(super) is_final: bool,
+    pub(super) requested_delay_ms: Option<u64>,
     pub(super) holder: Option<SessionId>,
 }
 
@@ -53,6 +61,8 @@ impl ItemEnd {
             map_error: item.annotations.get(ENDS_MAP).and_then(|error| error.read().ok()),
             failed_start_hosts: outcome.record.annotations.get(FAILED_TO_START).and_then(|hosts| hosts.read().ok()),
             is_returned: item.annotations.get(RETURNED).is_some(),
+            is_final: retries::is_final(state, outcome.record)?,
+            requested_delay_ms: retries::requested_delay_ms(state, outcome.record)?,
             holder,
         }))
     }

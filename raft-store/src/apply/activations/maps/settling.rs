@@ -12,7 +12,10 @@ use protocol::{
 
 use super::{MapEditor, items::ItemEnd};
 use crate::{
-    apply::{self, State, activations::rules},
+    apply::{
+        self, State,
+        activations::{retries, rules},
+    },
     error::StoreError,
     key_spaces::{Diagnosis, MapFailures, MapItem, MapOutcomes, WindowItem},
 };
@@ -160,11 +163,12 @@ impl<S: State> MapEditor<'_, S> {
             next.losses += 1;
             return Some((next, self.now_ms + (LOSS_DELAY_MS << item.losses)));
         }
-        if end.response.is_cancelled() || item.retries >= policy.max {
+        if end.response.is_cancelled() || end.is_final || item.retries >= policy.max {
             return None;
         }
         next.retries += 1;
-        let due_ms = policy.next_attempt(end.item, next.retries, self.now_ms).unix_ms();
+        let due_ms =
+            retries::next_attempt(&policy, end.item, next.retries, end.requested_delay_ms, self.now_ms).unix_ms();
         Some((next, due_ms))
     }
 

@@ -1,5 +1,7 @@
 //! Retries and dead letters.
 
+mod level_8;
+
 use std::sync::Arc;
 
 use protocol::{

@@ -8,6 +8,7 @@ use prometheus_client::{
     metrics::gauge::ConstGauge,
     registry::Registry,
 };
+use protocol::letter_share;
 use whisp_base::metrics::list;
 
 use super::DeadLetters;
@@ -33,11 +34,16 @@ impl Collector for Sizes {
         let (mut count, mut bytes, mut full) = (0, 0, 0);
         for shard in groups.shards().filter(|shard| groups.leads(*shard)) {
             // Unreadable sizes are left out rather than shown as 0.
-            let Ok(sizes) = groups.store().shard(shard).dead_letter_sizes() else { return Ok(()) };
-            for (_, size) in sizes {
+            let reader = groups.store().shard(shard);
+            let Ok(sizes) = reader.dead_letter_sizes() else { return Ok(()) };
+            for (namespace, size) in sizes {
                 count += size.count;
                 bytes += size.bytes;
-                full += u64::from(size.reaches(&limit));
+                // No share is full before the namespace's total has the size of one.
+                if size.reaches(&limit) {
+                    let Ok(usage) = reader.share_usage(&namespace) else { return Ok(()) };
+                    full += u64::from(!groups.has_level(letter_share::LEVEL) || usage.refuses_work(limit));
+                }
             }
         }
         for (metric, value) in

@@ -56,7 +56,8 @@ export function findProblems(sources: Sources): Problem[] {
     schedules.flatMap((schedule) => ofSchedule(schedule, incidents)),
     incidents.map((incident) => ofIncident(incident, apps)).sort((a, b) => a.key.localeCompare(b.key)),
     (calls?.functions ?? []).map(ofCalls),
-    ofDeadLetters(deadLetters),
+    // The incident of work without retries says all about its letters.
+    ofDeadLetters(deadLetters.filter(({ expires }) => !expires)),
   ];
   const problems: Problem[] = [];
   for (const report of reports) {

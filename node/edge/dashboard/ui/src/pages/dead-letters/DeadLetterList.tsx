@@ -30,8 +30,6 @@ const POLL_MS = 10_000;
 interface Size {
   count: number;
   bytes: number;
-  maxCount: number;
-  maxBytes: number;
   full: boolean;
 }
 
@@ -58,7 +56,7 @@ export function DeadLetterList() {
   return (
     <Page
       title="Dead letters"
-      description="Work that failed in all its attempts stays here until it is redriven or purged."
+      description="Failed background work stays here until it is redriven or purged. Without retries, it expires with the records."
       actions={
         <Button icon="trash" isDisabled={!letters.data?.length} onPress={() => setPurging(true)}>
           Purge all
@@ -67,8 +65,8 @@ export function DeadLetterList() {
     >
       {size?.full && (
         <Notice tone="danger">
-          The list is full. New retryable work is refused, and its feeds pause, until dead letters are redriven or
-          purged.
+          The list is full for a function with retries. Its new work is refused, and its feeds pause, until its dead
+          letters are redriven or purged.
         </Notice>
       )}
       <Loaded query={letters}>
@@ -90,10 +88,14 @@ export function DeadLetterList() {
                 <Table
                   label="Dead letters"
                   columns={COLUMNS}
-                  rows={all.filter(({ action, error, activationId }) => matches(`${action} ${error} ${activationId}`))}
+                  rows={all.filter((letter) => matches(searchedText(letter)))}
                   rowKey={(letter) => letter.activationId}
                   rowHref={(letter) => links.deadLetter(letter.activationId)}
-                  empty={<EmptyState title="No dead letter matches">Search by action, error or ID.</EmptyState>}
+                  empty={
+                    <EmptyState title="No dead letter matches">
+                      Search by action, error, ID or a payload of up to 8 KB.
+                    </EmptyState>
+                  }
                 />
               </>
             )}
@@ -115,7 +117,11 @@ export function DeadLetterList() {
   );
 }
 
-function describe({ count, maxCount, bytes, maxBytes }: Size): string {
+function searchedText({ action, error, activationId, payload }: DeadLetter): string {
+  return `${action} ${error} ${activationId} ${JSON.stringify(payload ?? '')}`;
+}
+
+function describe({ count, bytes }: Size): string {
   const shown = count > MAX_SHOWN ? ` · showing the oldest ${formatCount(MAX_SHOWN)}` : '';
-  return `${formatCount(count)} of ${formatCount(maxCount)} · ${formatBytes(bytes)} of ${formatBytes(maxBytes)}${shown}`;
+  return `${plural(count, 'dead letter')} · ${formatBytes(bytes)}${shown}`;
 }

@@ -36,7 +36,7 @@ export function DeadLetterPage({ id }: { id: string }) {
   const missing = (
     <Card>
       <EmptyState title="No such dead letter" action={<LinkButton href={LIST}>All dead letters</LinkButton>}>
-        It may have been redriven or purged.
+        It may have expired, or have been redriven or purged.
       </EmptyState>
     </Card>
   );
@@ -104,11 +104,7 @@ function Details({ letter }: { letter: DeadLetter }) {
         />
       </Card>
       {letter.payloadOmitted ? (
-        <Notice>
-          {letter.payloadOmitted === 'encrypted'
-            ? 'The payload may hold credentials, so it is stored encrypted and not shown. A redrive uses it.'
-            : 'The payload cannot be read.'}
-        </Notice>
+        <Notice>The payload cannot be read.</Notice>
       ) : (
         <Card title="Payload" flush>
           <JsonView label="Payload" value={letter.payload} />

@@ -13,11 +13,13 @@ export interface DeadLetter {
   fire?: string;
   redriveOf?: string;
   failed: number;
+  /** The work had no retries, so its letter expires with the records. */
+  expires?: boolean;
   status: string;
   error: string;
   size: number;
   payload?: unknown;
-  payloadOmitted?: 'large' | 'encrypted' | 'unreadable';
+  payloadOmitted?: 'large' | 'unreadable';
 }
 
 /** `undefined` without an ID, so that `Facts` leaves the item out. */
@@ -29,18 +31,19 @@ export function idLink(id: string | undefined, target: (id: string) => string = 
   );
 }
 
-/** Shown on the page of an activation that has a retry policy. */
+/** Shown on the page of an activation that has a retry policy or a dead letter. */
 export function Attempts({ record }: { record: ActivationSummary }) {
   const attempt = annotation(record, 'attempt');
-  if (typeof attempt !== 'number') return null;
+  const letter = textAnnotation(record, 'deadLetter');
+  if (typeof attempt !== 'number' && letter === undefined) return null;
   return (
     <Card title="Retries">
       <Facts
         items={[
-          ['Attempt', attempt],
+          ['Attempt', typeof attempt === 'number' ? attempt : undefined],
           ['First attempt', idLink(textAnnotation(record, 'retryOf'))],
           ['Next attempt', idLink(textAnnotation(record, 'nextAttempt'))],
-          ['Dead letter', idLink(textAnnotation(record, 'deadLetter'), links.deadLetter)],
+          ['Dead letter', idLink(letter, links.deadLetter)],
           ['Redrive of', idLink(textAnnotation(record, 'redriveOf'))],
         ]}
       />
