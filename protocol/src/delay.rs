@@ -3,6 +3,8 @@
 //! The ID of a delayed call carries its due time. Its record therefore expires as if the call had been made then, and a
 //! namespace's calls are stored in the order in which they start.
 
+pub mod share;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,8 +25,8 @@ pub struct DelayedSize {
 pub enum DelayOp {
     /// Answered like [`ShardOp::Accept`](crate::command::ShardOp::Accept), or with [`DelayReply::Full`].
     Accept(Box<AcceptDelayed>),
-    /// Moves a batch of due calls into the backlogs of these namespaces, in their order, until each has that many
-    /// unfinished activations. Answered with [`DelayReply::Woken`].
+    /// Moves a batch of due calls into the backlogs of these namespaces, in their order. Each has that limit on its
+    /// unfinished activations, of which due calls get a [`share`]. Answered with [`DelayReply::Woken`].
     Wake { limits: Vec<(EntityName, u32)> },
     /// Ends those of `ids` that still wait. `store` is false if they get no records. Answered with
     /// [`DelayReply::Cancelled`].
@@ -96,8 +98,8 @@ pub struct DelayedPage {
 /// The timers of a shard at one time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DueCalls {
-    /// The namespaces that have a due call, and the size of their backlogs. The one that has waited longest is first.
-    pub backlogs: Vec<(EntityName, u32)>,
+    /// The namespaces that have a due call. The one that has waited longest is first.
+    pub namespaces: Vec<(EntityName, share::DueState)>,
     /// When the first call of another namespace is due.
     pub next_ms: Option<u64>,
 }

@@ -19,11 +19,12 @@ use crate::{
         encode_entry,
     },
     key_spaces::{
-        ByName, ByStart, CallWindows, CountKey, Counts, DeadLetterOrdering, Fences, Holders, IncidentSummaries,
-        IncidentSummary, Incidents, KeySpace, List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem,
-        MapItems, MapOutcomes, MapTemplates, MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList,
-        OrderLists, PackageList, RecordValue, Records, Replies, SessionRecord, Sessions, StoredValue, UnfinishedSpace,
-        UnfinishedTasks, UnfinishedValue, Values, current_generation_key, generation_prefix, log_key,
+        ByName, ByStart, CallWindows, CountKey, Counts, DeadLetterOrdering, DueByName, DueFunction, DueQueue,
+        DueQueues, Fences, Holders, IncidentSummaries, IncidentSummary, Incidents, KeySpace, List, ListKey, LogParts,
+        MapExpiries, MapFailures, MapInputs, MapItem, MapItems, MapOutcomes, MapTemplates, MapUsages, Maps, Notices,
+        OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList, RecordValue, Records, Replies,
+        SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedTasks, UnfinishedValue, Values, WokenCalls,
+        WokenCounts, current_generation_key, generation_prefix, log_key,
     },
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
@@ -193,6 +194,13 @@ fn values_of_ordering_keys() {
 }
 
 #[test]
+fn values_of_due_calls() {
+    let queue = DueQueue { unsorted: None, functions: vec![DueFunction { name: "a".into(), first: id() }] };
+    let expected = format!("01 00 0100000000000000 010000000000000061 {}", id());
+    assert_eq!(hex::encode(codec::encode(&queue)), expected.replace(' ', ""));
+}
+
+#[test]
 fn keys() {
     fn key<S: KeySpace>(key: S::Key, expected: &str)
     where
@@ -235,6 +243,11 @@ fn keys() {
     key::<OrderLists>((name("ns"), fqn().to_string(), "k".to_owned()), "5000026e7300066e732f702f616b");
     key::<OrderEntries>(id(), "5130313233343536373839616263646566");
     key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");
+    key::<DueQueues>(name("ns"), "906e73");
+    key::<DueByName>((name("ns"), "a".into(), id()), "9100026e7300016130313233343536373839616263646566");
+    key::<WokenCalls>(id(), "9230313233343536373839616263646566");
+    key::<WokenCounts>((name("ns"), Some("a".into())), "9300026e7361");
+    key::<WokenCounts>((name("ns"), None), "9300026e73");
     let incident = IncidentKey::parse(IncidentKind::Worker, "ns/a#p").unwrap();
     key::<Incidents>(incident, "5800026e7304000161000170");
     key::<CallWindows>(IncidentKey::parse(IncidentKind::Calls, "ns/a").unwrap(), "7800026e73080001610000");

@@ -103,6 +103,26 @@ fn the_concurrency_limit_applies_when_a_call_is_due() {
 }
 
 #[test]
+fn a_burst_of_due_calls_leaves_room_for_callers_and_for_the_calls_of_other_functions() {
+    let node = start("");
+    let api = node.api();
+    // Each call holds its place for an hour of backoff.
+    put_failing(&api, "remind", json!({ "max": 1, "backoff": "1h" }));
+    put(&api, "expire", json!(null), json!({}));
+    node.command(&["limits", "set", "tester", "--concurrentInvocations", "8"]);
+    for _ in 0..12 {
+        delay(&api, "remind", "delay=1ms");
+    }
+    wait::until(TIMEOUT, "half of the limit to be in use", || waiting(&api).len() == 8);
+
+    api.invoke("expire", &json!({})).expect(200);
+    for id in [api.fire("expire", &json!({})), delay(&api, "expire", "delay=1ms")] {
+        assert_eq!(api.record(&id, TIMEOUT)["response"]["success"], true);
+    }
+    assert_eq!(waiting(&api).len(), 8);
+}
+
+#[test]
 fn routes_that_start_work_at_once_refuse_a_delay() {
     let node = start("");
     let api = node.api();

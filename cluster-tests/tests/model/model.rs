@@ -72,6 +72,7 @@ pub struct Work {
     owner: Owner,
     /// False for a blocking call that keeps running after a 503.
     is_accepted: bool,
+    is_delayed: bool,
     pub is_blocking: bool,
     pub key: Option<OrderingKey>,
 }
@@ -103,8 +104,11 @@ impl Model {
         match operation {
             Operation::Invoke(call, pin) => self.invocation(0, call, *pin).map(admission),
             Operation::InvokeDelayed(call, pin) => {
-                // At a full backlog, it would start whenever other work ends.
-                let has_room = self.admission(None, &[202], &[0]) == [202];
+                // Beyond its share, it would start whenever other work ends. Any function has room while the backlog has more
+                // free places than due calls, which therefore count twice.
+                let unfinished = self.work.values().filter(|work| work.is_accepted && !work.has_ended());
+                let places: usize = unfinished.map(|work| 1 + usize::from(work.is_delayed)).sum();
+                let has_room = places < self.profile.backlog();
                 self.invocation(0, call, *pin).filter(|_| call.key.is_none() && has_room).map(|_| vec![202])
             }
             Operation::Fire(call) => self.invocation(0, call, None).map(admission),
@@ -187,11 +191,8 @@ impl Model {
             }
             Operation::InvokeDelayed(call, pin) => {
                 let choice = self.choice(call, *pin).expect("the call is possible");
-                self.add(
-                    index,
-                    key,
-                    vec![Execution::delayed(&self.entities, call.target, choice, call.payload(index))],
-                );
+                let execution = Execution::delayed(&self.entities, call.target, choice, call.payload(index));
+                self.add(index, key, vec![execution]).is_delayed = true;
             }
             Operation::InvokeBlocking(call, pin) => {
                 let mut execution = self.blocking_invocation(index, call, *pin).expect("the call is possible");
@@ -310,7 +311,14 @@ impl Model {
     }
 
     fn add(&mut self, index: Index, key: Option<OrderingKey>, executions: Vec<Execution>) -> &mut Work {
-        let work = Work { executions, owner: Owner::User(self.generation), is_accepted: true, is_blocking: false, key };
+        let work = Work {
+            executions,
+            owner: Owner::User(self.generation),
+            is_accepted: true,
+            is_delayed: false,
+            is_blocking: false,
+            key,
+        };
         self.work.entry(index).or_insert(work)
     }
 

@@ -1,4 +1,4 @@
-//! Decides how much unfinished work a namespace may have before its due delayed calls wait.
+//! Finds the limit on a namespace's unfinished work, of which its due delayed calls get a share.
 
 use std::sync::{Arc, OnceLock};
 

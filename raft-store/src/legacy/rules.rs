@@ -43,6 +43,8 @@ pub(crate) struct Rules {
     pub shares_letters: bool,
     /// An error can be final or name its delay, and a failure that a conductor receives leaves no dead letter.
     pub follows_outcomes: bool,
+    /// Due calls get a share of their namespace's limit, in which functions take turns.
+    pub shares_due_calls: bool,
 }
 
 impl Rules {
@@ -67,6 +69,7 @@ impl Rules {
             isolates_inputs: level >= FeatureLevel::V7,
             shares_letters: level >= FeatureLevel::V8,
             follows_outcomes: level >= FeatureLevel::V8,
+            shares_due_calls: level >= FeatureLevel::V8,
         }
     }
 }

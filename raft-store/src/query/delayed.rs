@@ -2,12 +2,15 @@
 
 use std::ops::ControlFlow;
 
-use protocol::delay::{DelayedPage, DelayedQuery, DelayedSelection, DelayedSize, DueCalls};
+use protocol::delay::{DelayedPage, DelayedQuery, DelayedSelection, DelayedSize, DueCalls, share::DueState};
 
 use crate::{
-    apply::{self, ReadState, activations::delayed},
+    apply::{
+        self, ReadState,
+        activations::{delayed, rules},
+    },
     error::StoreError,
-    key_spaces::{Backlog, DelayTimers, DelayedCalls, DelayedQueues, KeySpace},
+    key_spaces::{DelayTimers, DelayedCalls, DelayedQueues, KeySpace},
 };
 
 /// Names have no index, so a selection by name passes over the namespace's other calls, which its limit bounds.
@@ -58,8 +61,13 @@ pub(crate) fn due(state: &impl ReadState, now_ms: u64) -> Result<DueCalls, Store
             due.next_ms = Some(due_ms);
             return Ok(ControlFlow::Break(()));
         }
-        let backlog: u32 = apply::get::<Backlog>(state, &namespace)?.unwrap_or(0);
-        due.backlogs.push((namespace, backlog));
+        let found = if rules(state)?.shares_due_calls {
+            delayed::turns::due_state(state, now_ms, &namespace)?
+        } else {
+            // Any free place of the backlog will do, as it does for the first call of a function.
+            DueState { share: delayed::share::usage(state, &namespace)?, next_own: Some(0), has_unsorted: false }
+        };
+        due.namespaces.push((namespace, found));
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(due)

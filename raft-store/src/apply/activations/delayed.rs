@@ -1,5 +1,8 @@
 //! Delayed calls. A call waits outside the unfinished work, so it counts towards no backlog and recovery never reads it.
-//! When it is due and its namespace's backlog has room, it becomes ordinary work without an owner.
+//! When it is due and its function has a turn in the namespace's share, it becomes ordinary work without an owner.
+
+pub(crate) mod share;
+pub(crate) mod turns;
 
 use std::ops::ControlFlow;
 
@@ -9,7 +12,7 @@ use protocol::{
     delay::{AcceptDelayed, DelayOp, DelayReply, DelayedCall, DelayedSize, MAX_DELAY_MS},
 };
 
-use super::{Batch, ID_RANGE_MS, ShardChange, accepted, cancel, dead_letters, payloads, retries};
+use super::{Batch, ID_RANGE_MS, ShardChange, accepted, cancel, dead_letters, payloads, retries, rules};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
@@ -19,6 +22,22 @@ use crate::{
 /// One op wakes at most this many calls, and stops once it has read this many bytes. Replicas must agree on both.
 const WAKE_CALLS: u64 = 1024;
 const WAKE_BYTES: u64 = 8 << 20;
+/// The namespaces of one op share this many calls that it sorts by function. Replicas must agree on it.
+const SORT_CALLS: usize = 4096;
+
+/// What one op has woken.
+#[derive(Default)]
+struct WakeBudget(DelayedSize);
+
+impl WakeBudget {
+    fn is_spent(&self) -> bool {
+        self.0.count == WAKE_CALLS || self.0.bytes >= WAKE_BYTES
+    }
+
+    fn spend(&mut self, call: &DelayedCall) {
+        self.0 = DelayedSize { count: self.0.count + 1, bytes: self.0.bytes + call.bytes };
+    }
+}
 
 pub fn apply(state: &mut impl State, now_ms: u64, op: &DelayOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     match op {
@@ -62,6 +81,7 @@ fn accept(
     payloads::store(state, &id, work, if_lost)?;
     let first = before.map_or(id, |queue| queue.first.min(id));
     replace_queue(state, namespace, before, Some(DelayedQueue { size, first }));
+    turns::add(state, namespace, id)?;
     batch.has_new_timer |= first == id;
     Ok(ShardReply::Accepted)
 }
@@ -72,26 +92,41 @@ fn wake(
     limits: &[(EntityName, u32)],
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
-    let mut woken = DelayedSize::default();
-    for (namespace, backlog_limit) in limits {
-        if woken.count == WAKE_CALLS || woken.bytes >= WAKE_BYTES {
+    let (mut budget, takes_turns) = (WakeBudget::default(), rules(state)?.shares_due_calls);
+    for (namespace, allowed) in limits {
+        if budget.is_spent() {
             break;
         }
-        let room: u64 = backlog_limit.saturating_sub(apply::get::<Backlog>(state, namespace)?.unwrap_or(0)).into();
-        let limit = woken.count + room.min(WAKE_CALLS - woken.count);
-        let mut due: Vec<(ActivationId, DelayedCall)> = Vec::new();
-        visit_calls(state, namespace, None, |id, call| {
-            if id.unix_ms() > now_ms || woken.count == limit || woken.bytes >= WAKE_BYTES {
-                return ControlFlow::Break(());
-            }
-            woken = DelayedSize { count: woken.count + 1, bytes: woken.bytes + call.bytes };
-            due.push((id, call));
-            ControlFlow::Continue(())
-        })?;
+        let due = if takes_turns {
+            turns::next_calls(state, now_ms, namespace, *allowed, SORT_CALLS.div_ceil(limits.len()), &mut budget)?
+        } else {
+            earliest_calls(state, now_ms, namespace, *allowed, &mut budget)?
+        };
         remove(state, namespace, &due)?;
         due.iter().try_for_each(|(id, _)| schedule(state, namespace, *id, batch))?;
     }
-    Ok(ShardReply::Delay(DelayReply::Woken { count: woken.count }))
+    Ok(ShardReply::Delay(DelayReply::Woken { count: budget.0.count }))
+}
+
+/// The due calls that fill the backlog up to `allowed`, as they do below level 8.
+fn earliest_calls(
+    state: &impl ReadState,
+    now_ms: u64,
+    namespace: &EntityName,
+    allowed: u32,
+    budget: &mut WakeBudget,
+) -> Result<Vec<(ActivationId, DelayedCall)>, StoreError> {
+    let room = allowed.saturating_sub(apply::get::<Backlog>(state, namespace)?.unwrap_or(0)) as usize;
+    let mut due: Vec<(ActivationId, DelayedCall)> = Vec::new();
+    visit_calls(state, namespace, None, |id, call| {
+        if id.unix_ms() > now_ms || due.len() == room || budget.is_spent() {
+            return ControlFlow::Break(());
+        }
+        budget.spend(&call);
+        due.push((id, call));
+        ControlFlow::Continue(())
+    })?;
+    Ok(due)
 }
 
 /// Makes the call `id` unfinished work, for recovery to assign.
@@ -121,13 +156,24 @@ fn cancel_all(
     for &id in ids {
         let Some(call) = apply::get::<DelayedCalls>(state, &(namespace.clone(), id))? else { continue };
         let record = payloads::if_lost(state, &id)?.ok_or_else(|| accepted::broken(&id, "a delay"))?;
-        remove(state, namespace, &[(id, call)])?;
-        payloads::delete(state, &id)?;
+        discard(state, namespace, id, call)?;
         let record = Activation { start_ms: now_ms, duration_ms: None, ..record };
         cancel::end(state, cancel::cancelled(record, now_ms, 0), store, batch)?;
         count += 1;
     }
     Ok(ShardReply::Delay(DelayReply::Cancelled { count }))
+}
+
+/// Removes the waiting call `id` with its payload.
+fn discard(
+    state: &mut impl State,
+    namespace: &EntityName,
+    id: ActivationId,
+    call: DelayedCall,
+) -> Result<(), StoreError> {
+    turns::remove(state, namespace, id, &call.name)?;
+    remove(state, namespace, &[(id, call)])?;
+    payloads::delete(state, &id)
 }
 
 /// Takes `calls` out of the queue of `namespace`. Their payloads stay.
@@ -176,13 +222,28 @@ pub(crate) fn visit_calls(
     state: &impl ReadState,
     namespace: &EntityName,
     after: Option<ActivationId>,
-    mut visit: impl FnMut(ActivationId, DelayedCall) -> ControlFlow<()>,
+    visit: impl FnMut(ActivationId, DelayedCall) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     let Some(queue) = apply::get::<DelayedQueues>(state, namespace)? else { return Ok(()) };
-    let key = |id: ActivationId| DelayedCalls::key(&(namespace.clone(), id));
-    let following = |id: ActivationId| [key(id), vec![0]].concat();
-    let from: Vec<u8> = after.filter(|after| *after >= queue.first).map_or_else(|| key(queue.first), following);
-    state.scan(&from, &following(ActivationId::from_bytes([0xff; 16])), &mut |key, value| {
+    let from: Vec<u8> = match after.filter(|after| *after >= queue.first) {
+        Some(after) => key_after(namespace, after),
+        None => DelayedCalls::key(&(namespace.clone(), queue.first)),
+    };
+    visit_from(state, namespace, &from, visit)
+}
+
+/// Visits the calls of `namespace` whose keys are not before `from`.
+fn visit_from(
+    state: &impl ReadState,
+    namespace: &EntityName,
+    from: &[u8],
+    mut visit: impl FnMut(ActivationId, DelayedCall) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    state.scan(from, &key_after(namespace, ActivationId::from_bytes([0xff; 16])), &mut |key, value| {
         Ok(visit(apply::key::<DelayedCalls>(key)?.1, apply::value::<DelayedCalls>(value)?))
     })
+}
+
+fn key_after(namespace: &EntityName, id: ActivationId) -> Vec<u8> {
+    [DelayedCalls::key(&(namespace.clone(), id)), vec![0]].concat()
 }

@@ -6,7 +6,7 @@ mod admission;
 use protocol::{ActivationId, EntityName, SessionId, ordering::OrderingTerms};
 
 pub use self::admission::{first_refusal, refusal, refusal_of_fires};
-use super::{Batch, accepted, retries::take};
+use super::{Batch, accepted, delayed, retries::take};
 use crate::{
     apply::{self, State},
     error::StoreError,
@@ -68,13 +68,14 @@ pub fn is_held_by(
     Ok(apply::get::<OrderEntries>(state, &list.head)?.is_some_and(|head| head.accepted_as == id))
 }
 
-/// Gives the position of `from`, if it has one, to its next attempt or step `to`.
+/// Gives the position of `from`, in its keys or in the share of due calls, to its next attempt or step `to`.
 pub fn transfer(
     state: &mut impl State,
     namespace: &EntityName,
     from: ActivationId,
     to: ActivationId,
 ) -> Result<(), StoreError> {
+    delayed::share::transfer(state, namespace, from, to)?;
     let Some(entry) = take::<OrderEntries>(state, &from)? else { return Ok(()) };
     for (key, links) in list_keys(namespace, &entry.terms).zip(&entry.links) {
         let mut list = list_of(state, from, &key)?;
@@ -92,10 +93,11 @@ pub fn transfer(
     Ok(())
 }
 
-/// Releases the keys of the work that the current op has ended. This is the op's last step, because until then a retry
-/// or the next step of a flow may take over the position.
+/// Releases the positions of the work that the current op has ended. This is the op's last step, because until then a retry
+/// or the next step of a flow may take one over.
 pub fn release_ended(state: &mut impl State, batch: &mut Batch) -> Result<(), StoreError> {
     while let Some((id, ended)) = batch.ended.pop() {
+        delayed::share::release(state, &ended.namespace, id)?;
         release(state, id, &ended, batch)?;
     }
     Ok(())

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use protocol::{
     EntityName, ShardId,
     command::{ShardOp, ShardReply},
-    delay::DelayOp,
+    delay::{DelayOp, share::DueState},
     retry::{RetryOp, RetryReply},
 };
 use raft_store::StoreError;
@@ -24,13 +24,13 @@ use crate::raft::Groups;
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest interval while a retry is scheduled, so that a jump of the wall clock is noticed.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while a due call waits for room in its backlog. The end of other work does not notify this loop.
+/// The interval while a due call waits for room in its share. The end of other work does not notify this loop.
 const FULL_BACKLOG_INTERVAL: Duration = Duration::from_millis(25);
 /// One op wakes the calls of at most this many namespaces.
 const MAX_NAMESPACES: usize = 256;
 
-/// Looks up the backlog limit of a namespace. A due call waits while its namespace has that many unfinished
-/// activations.
+/// Looks up the limit on a namespace's unfinished activations, of which its due calls get a
+/// [share](protocol::delay::share).
 pub type BacklogLimit = Arc<dyn Fn(EntityName) -> BoxFuture<'static, u32> + Send + Sync>;
 
 /// Wakes the attempts and the delayed calls of `shard` when they are due. Runs on its leader, and never returns.
@@ -61,24 +61,24 @@ async fn wake_due(
         }
     }
     let until = |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(now_ms));
-    let until_recheck: Option<Duration> = wake_calls(groups, shard, calls.backlogs, backlog_limit).await?;
+    let until_recheck: Option<Duration> = wake_calls(groups, shard, calls.namespaces, backlog_limit).await?;
     Ok([retry_ms.map(until), calls.next_ms.map(until), until_recheck].into_iter().flatten().min())
 }
 
-/// Wakes the due calls of those `backlogs` that have room. Returns when to look at them again.
+/// Wakes the due calls of those `namespaces` that have room. Returns when to look at them again.
 async fn wake_calls(
     groups: &Groups,
     shard: ShardId,
-    backlogs: Vec<(EntityName, u32)>,
+    namespaces: Vec<(EntityName, DueState)>,
     backlog_limit: &BacklogLimit,
 ) -> Result<Option<Duration>, PassError> {
-    if backlogs.is_empty() {
+    if namespaces.is_empty() {
         return Ok(None);
     }
     let mut limits: Vec<(EntityName, u32)> = Vec::new();
-    for (namespace, backlog) in backlogs {
+    for (namespace, due) in namespaces {
         let limit: u32 = backlog_limit(namespace.clone()).await;
-        if backlog < limit && limits.len() < MAX_NAMESPACES {
+        if due.can_advance(limit) && limits.len() < MAX_NAMESPACES {
             limits.push((namespace, limit));
         }
     }

@@ -58,7 +58,7 @@ pub async fn run(groups: Groups, inbox: Inbox, takes_work: impl Fn(NodeId) -> bo
     run_with(groups, inbox, takes_work, Arc::new(|_| Box::pin(std::future::ready(u32::MAX)))).await;
 }
 
-/// Works like [`run`], but delayed calls wait while their namespace has `backlog_limit` unfinished activations.
+/// Works like [`run`], but due delayed calls get only a share of their namespace's `backlog_limit`.
 pub async fn run_with(
     groups: Groups,
     inbox: Inbox,

@@ -1,5 +1,7 @@
 //! Delayed calls.
 
+mod turns;
+
 use std::sync::Arc;
 
 use protocol::{
@@ -11,14 +13,14 @@ use protocol::{
 
 use super::*;
 use crate::{
-    key_spaces::{DelayTimers, DelayedCalls, DelayedQueues},
+    key_spaces::{DelayTimers, DelayedCalls, DelayedQueues, DueByName, DueQueues},
     query::{
         delayed::{due, page},
         waiting::page_within,
     },
 };
 
-const LEVEL: FeatureLevel = FeatureLevel::V7;
+const LEVEL: FeatureLevel = FeatureLevel::V8;
 
 const NO_LIMIT: DelayedSize = DelayedSize { count: u64::MAX, bytes: u64::MAX };
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
@@ -47,12 +49,17 @@ fn cancelled(count: u64) -> ShardReply {
 
 fn wake(shard: &mut Shard, now_ms: u64, backlog_limit: u32) -> u64 {
     // The stamp of the entry decides what is due, whichever namespaces the leader names.
-    let namespaces = due(&shard.state, u64::MAX).unwrap().backlogs;
+    let namespaces = due(&shard.state, u64::MAX).unwrap().namespaces;
     let limits = namespaces.into_iter().map(|(namespace, _)| (namespace, backlog_limit)).collect();
     match shard.at(now_ms, &ShardOp::Delay(Arc::new(DelayOp::Wake { limits }))) {
         ShardReply::Delay(DelayReply::Woken { count }) => count,
         other => panic!("{other:?}"),
     }
+}
+
+/// Whether the leader would propose a wake.
+fn can_advance(shard: &Shard, now_ms: u64, backlog_limit: u32) -> bool {
+    due(&shard.state, now_ms).unwrap().namespaces.iter().any(|(_, due)| due.can_advance(backlog_limit))
 }
 
 fn waiting(shard: &Shard) -> (Vec<ActivationId>, DelayedSize) {
@@ -62,7 +69,8 @@ fn waiting(shard: &Shard) -> (Vec<ActivationId>, DelayedSize) {
 }
 
 fn assert_nothing_is_left(shard: &Shard) {
-    let spaces = [DelayedCalls::NUMBER, DelayedQueues::NUMBER, DelayTimers::NUMBER];
+    let spaces =
+        [DelayedCalls::NUMBER, DelayedQueues::NUMBER, DelayTimers::NUMBER, DueQueues::NUMBER, DueByName::NUMBER];
     assert_eq!(shard.state.0.keys().find(|key| spaces.contains(&key[0])), None);
 }
 
@@ -127,8 +135,8 @@ fn a_full_backlog_delays_only_its_own_namespace_and_drops_nothing() {
 
     assert_eq!(wake(&mut shard, NOW + 10, 2), 2);
     assert_eq!(waiting(&shard).0, calls[1..]);
-    assert_eq!(due(&shard.state, NOW + 10).unwrap().backlogs, [(namespace(), 2)]);
-    shard.run(&finish(id(0), ME, true));
+    assert!(!can_advance(&shard, NOW + 10, 2));
+    shard.run(&finish(calls[0], ME, true));
     assert_eq!(wake(&mut shard, NOW + 30 * DAY_MS, 2), 1);
     assert_eq!(waiting(&shard).0, calls[2..]);
 }
