@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activation, ActivationId, EntityName, usage::DAY_MS};
+use crate::{Activation, ActivationId, EntityName, idempotency::KeyDigest, usage::DAY_MS};
 
 /// A leap year.
 pub const MAX_DELAY_MS: u64 = 366 * DAY_MS;
+/// The longest key by which a call can be replaced or cancelled.
+pub const MAX_KEY_BYTES: usize = 256;
 
 /// The number and the stored bytes of a namespace's delayed calls, or their limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +33,8 @@ pub enum DelayOp {
     /// Ends those of `ids` that still wait. `store` is false if they get no records. Answered with
     /// [`DelayReply::Cancelled`].
     Cancel { namespace: EntityName, ids: Vec<ActivationId>, store: bool },
+    /// Like [`Self::Accept`], and ends the waiting call that has `key`, which gets no record. From feature level 8.
+    Replace { call: Box<AcceptDelayed>, key: KeyDigest },
 }
 
 /// Makes a delayed call durable. It has no owner until it is due.
@@ -86,6 +90,8 @@ pub enum DelayedSelection {
     },
     /// No call, but the number of those with this name.
     Count(String),
+    /// The call that has this key. From feature level 8.
+    Key(KeyDigest),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::{Condition, MetaCommand, MetaKey, MetaOp, ShardOp},
+    delay::DelayOp,
     document::Table,
     entity::Collection,
     feed::FeedOp,
@@ -157,6 +158,7 @@ impl ShardOp {
             Self::Cancel(_) => FeatureLevel::V2,
             Self::ForgetSessions(_) | Self::AddCalls(_) => FeatureLevel::V6,
             Self::RetireSeries(_) => FeatureLevel::V7,
+            Self::Delay(op) if matches!(**op, DelayOp::Replace { .. }) => FeatureLevel::V8,
             Self::Delay(_) => FeatureLevel::V7,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),

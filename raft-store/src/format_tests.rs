@@ -8,6 +8,7 @@ use protocol::{
     ActivationId, EntityName, EntityPath, FullyQualifiedName, SessionId, codec,
     command::{Command, CommandBody, ListEntry, MetaCommand, MetaKey, MetaOp, MetaTxn, Origin, ShardOp},
     entity::Collection,
+    idempotency::KeyDigest,
     ids::NodeId,
     incident::{IncidentKey, IncidentKind},
     ordering::{OrderingKeys, OrderingTerms},
@@ -19,12 +20,12 @@ use crate::{
         encode_entry,
     },
     key_spaces::{
-        ByName, ByStart, CallWindows, CountKey, Counts, DeadLetterOrdering, DueByName, DueFunction, DueQueue,
-        DueQueues, Fences, Holders, IncidentSummaries, IncidentSummary, Incidents, KeySpace, List, ListKey, LogParts,
-        MapExpiries, MapFailures, MapInputs, MapItem, MapItems, MapOutcomes, MapTemplates, MapUsages, Maps, Notices,
-        OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList, RecordValue, Records, Replies,
-        SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedTasks, UnfinishedValue, Values, WokenCalls,
-        WokenCounts, current_generation_key, generation_prefix, log_key,
+        ByName, ByStart, CallWindows, CallsByKey, CountKey, Counts, DeadLetterOrdering, DelayKeys, DueByName,
+        DueFunction, DueQueue, DueQueues, Fences, Holders, IncidentSummaries, IncidentSummary, Incidents, KeySpace,
+        List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem, MapItems, MapOutcomes, MapTemplates,
+        MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList,
+        RecordValue, Records, Replies, SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedTasks,
+        UnfinishedValue, Values, WokenCalls, WokenCounts, current_generation_key, generation_prefix, log_key,
     },
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
@@ -243,6 +244,8 @@ fn keys() {
     key::<OrderLists>((name("ns"), fqn().to_string(), "k".to_owned()), "5000026e7300066e732f702f616b");
     key::<OrderEntries>(id(), "5130313233343536373839616263646566");
     key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");
+    key::<CallsByKey>((name("ns"), KeyDigest(7)), "5600026e7300000000000000000000000000000007");
+    key::<DelayKeys>(id(), "5730313233343536373839616263646566");
     key::<DueQueues>(name("ns"), "906e73");
     key::<DueByName>((name("ns"), "a".into(), id()), "9100026e7300016130313233343536373839616263646566");
     key::<WokenCalls>(id(), "9230313233343536373839616263646566");

@@ -268,7 +268,7 @@ fn weight(entry: &Entry) -> usize {
                 ShardOp::AddCalls(_) | ShardOp::DropBefore { .. } => BRIEF_BYTES + 1,
                 ShardOp::RetireSeries(_) | ShardOp::RaiseLevel(_) => BRIEF_BYTES + 1,
                 ShardOp::Delay(op) => match &**op {
-                    DelayOp::Accept(call) => call.work.len(),
+                    DelayOp::Accept(call) | DelayOp::Replace { call, .. } => call.work.len(),
                     DelayOp::Wake { .. } | DelayOp::Cancel { .. } => BRIEF_BYTES + 1,
                 },
                 _ => 0,

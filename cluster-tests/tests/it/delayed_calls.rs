@@ -123,6 +123,39 @@ fn a_burst_of_due_calls_leaves_room_for_callers_and_for_the_calls_of_other_funct
 }
 
 #[test]
+fn a_key_replaces_or_cancels_the_call_that_waits() {
+    let node = start("");
+    let (api, user) = (node.api(), ClientCommand::new(&node));
+    for name in ["index", "remind"] {
+        put(&api, name, json!({ "max": 1 }), json!({}));
+    }
+    let reminder = delay(&api, "remind", "delay=1h&key=doc");
+    for _ in 0..39 {
+        delay(&api, "index", "delay=1h&key=doc");
+    }
+    let last = user.json(&["action", "invoke", "index", "--delay", "1ms", "--delay-key", "doc", "--param", "n", "40"]);
+    assert_eq!(result(&api.record(last["activationId"].as_str().unwrap(), TIMEOUT)), json!({ "n": 40 }));
+    assert_eq!(waiting(&api), [json!(reminder)]);
+    assert_eq!(api.get("/activations?name=index").expect(200).as_array().unwrap().len(), 1);
+
+    for query in ["key=".to_owned(), format!("key={}", "k".repeat(257))] {
+        api.post(&format!("/delayed-calls/index?delay=1h&{query}"), &json!({})).expect(400);
+    }
+    api.delete("/delayed-calls/index").expect(400);
+    let once = api.with_header("Idempotency-Key", "once");
+    delay(&once, "index", "delay=1h&key=a");
+    once.post("/delayed-calls/index?delay=1h&key=b", &json!({ "n": 1 })).expect(422);
+    user.ok(&["activation", "cancel", "--all", "index", "--delay-key", "a"]);
+
+    let cancel = |api: &Api| api.delete("/delayed-calls/remind?key=doc").expect(200);
+    assert_eq!(cancel(&Api::new(node.address(), &node.create_user("stranger"))), json!({ "cancelled": 0 }));
+    api.delete("/actions/remind").expect(200);
+    assert_eq!([cancel(&api), cancel(&api)], [json!({ "cancelled": 1 }), json!({ "cancelled": 0 })]);
+    assert_eq!(annotation(&api.record(&reminder, TIMEOUT), "cancelled"), Some(&json!(true)));
+    assert_eq!(waiting(&api), Vec::<Value>::new());
+}
+
+#[test]
 fn routes_that_start_work_at_once_refuse_a_delay() {
     let node = start("");
     let api = node.api();

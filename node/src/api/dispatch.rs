@@ -131,6 +131,7 @@ async fn manage(
         R::ListDelayedCalls => Box::pin(delayed_calls::list(call, namespace)).await,
         R::CancelDelayedCalls => Box::pin(delayed_calls::cancel_batch(call, namespace)).await,
         R::DelayCall => Box::pin(delayed_calls::post(call, entity()?, body)).await,
+        R::CancelKeyedCall => Box::pin(delayed_calls::cancel_by_key(call, entity()?)).await,
         R::ListOrderingKeys => ordering_keys::list(call, namespace).await,
         R::ListDeadLetters => dead_letters::list(call, &namespace).await,
         R::PurgeDeadLetters => dead_letters::purge_all(call, &namespace).await,

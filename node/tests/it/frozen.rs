@@ -69,6 +69,8 @@ fn delayed_calls_are_frozen() {
     assert_sample::<Vec<DelayedSelection>>("delayed-selections");
     assert_sample::<Found>("delayed-answer");
     assert_sample::<Input>("delayed-input");
+    assert_sample::<ShardOp>("delay-replace");
+    assert_sample::<DelayedSelection>("delayed-key");
 }
 
 #[test]

@@ -54,7 +54,8 @@ fn every_route_wants_its_owner() {
                     | "/last-deployments/p",
                 ) => "it-owner".to_owned(),
                 (_, named) if named.starts_with("/maps") => "it-owner".to_owned(),
-                ("GET" | "POST", "/actions/p" | "/actions/p/a" | "/delayed-calls/p/a") => "it-owner/p".to_owned(),
+                ("GET" | "POST", "/actions/p" | "/actions/p/a" | "/delayed-calls/p/a")
+                | ("DELETE", "/delayed-calls/p/a") => "it-owner/p".to_owned(),
                 (_, named) if named.starts_with("/dead-letters") || named.starts_with("/tasks") => {
                     "it-owner".to_owned()
                 }

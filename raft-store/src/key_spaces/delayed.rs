@@ -6,6 +6,7 @@ use std::sync::Arc;
 use protocol::{
     ActivationId,
     delay::{DelayedCall, DelayedSize},
+    idempotency::KeyDigest,
     names::EntityName,
 };
 use serde::{Deserialize, Serialize};
@@ -51,7 +52,14 @@ key_space!(
     DelayTimers = 0x55: (u64, EntityName) => (),
     |key, out| { out.u64(key.0).text(key.1.as_str()); }, |from| Some((from.u64()?, from.name()?)));
 key_space!(
-    /// The summary of each namespace's [`DueByName`]. From level 8, like the three spaces that follow.
+    /// Those [`DelayedCalls`] that have a key. From level 8, like all spaces that follow.
+    CallsByKey = 0x56: (EntityName, KeyDigest) => ActivationId,
+    |key, out| { out.text(key.0.as_str()).u128(key.1.0); }, |from| Some((from.name()?, KeyDigest(from.u128()?))));
+key_space!(
+    /// The reverse of [`CallsByKey`].
+    DelayKeys = 0x57: ActivationId => KeyDigest, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The summary of each namespace's [`DueByName`].
     DueQueues = 0x90: EntityName => DueQueue,
     |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
 key_space!(

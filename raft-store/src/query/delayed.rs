@@ -25,6 +25,10 @@ pub(crate) fn page(state: &impl ReadState, query: &DelayedQuery) -> Result<Delay
             page.calls.extend(apply::get::<DelayedCalls>(state, &(namespace.clone(), *id))?.map(|call| (*id, call)));
             return Ok(page);
         }
+        DelayedSelection::Key(key) => {
+            page.calls.extend(delayed::keys::find(state, namespace, *key)?);
+            return Ok(page);
+        }
         DelayedSelection::Count(name) => return Ok(DelayedPage { size: size_of_name(state, query, name)?, ..page }),
     };
     let mut to_skip: u32 = *skip;

@@ -1,6 +1,11 @@
-//! The parameters `delay` and `at`, with which a call starts later.
+//! The parameters `delay` and `at`, with which a call starts later, and `key`, by which it is replaced or cancelled.
 
-use protocol::delay::MAX_DELAY_MS;
+use protocol::{
+    FullyQualifiedName,
+    delay::{MAX_DELAY_MS, MAX_KEY_BYTES},
+    idempotency::KeyDigest,
+    level::FeatureLevel,
+};
 use whisp_base::{
     clock,
     units::{HumanDuration, parse_unix_ms},
@@ -12,7 +17,7 @@ use whisp_public_api::routes::NamespaceRoute;
 use super::{
     error::ApiError,
     extract::{Call, Query},
-    idempotency::{Bound, KeyedRequest},
+    idempotency::{Bound, KeyedRequest, hash},
 };
 
 const UNCONFIRMED: &str = "The delayed call was not confirmed in time, and may still run. With an idempotency key, such \
@@ -45,9 +50,29 @@ pub(crate) fn refuse_elsewhere(call: &Call, route: NamespaceRoute) -> Result<(),
     }
 }
 
+/// The parameter `key` of a request about the action `name`. As with an idempotency key, each binding has its own keys.
+///
+/// # Errors
+/// 400 if it is empty or too long, or below feature level 8.
+pub(crate) fn key_of(call: &Call, name: &FullyQualifiedName) -> Result<Option<KeyDigest>, ApiError> {
+    let Some(key) = call.query.parsed_unless_absent::<String>("key", "text")? else { return Ok(None) };
+    if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
+        return Err(ApiError::query("key", format!("it must have 1 to {MAX_KEY_BYTES} bytes")));
+    }
+    call.state.groups.require_level(FeatureLevel::V8, "The keys of delayed calls need")?;
+    Ok(Some(KeyDigest(hash(&[name.to_string().as_str(), key.as_str()]))))
+}
+
+/// What a request for a delayed call asks for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Delay {
+    start: Start,
+    key: Option<KeyDigest>,
+}
+
 /// When a call is to start, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Delay {
+enum Start {
     After(u64),
     /// Since the epoch.
     At(u64),
@@ -55,14 +80,54 @@ pub(crate) enum Delay {
 
 impl Delay {
     /// # Errors
-    /// 400 unless the query has exactly one of the two parameters, within a year.
-    pub fn of(call: &Call) -> Result<Self, ApiError> {
+    /// 400 unless the query has exactly one of `delay` and `at`, within a year · those of [`key_of`].
+    pub fn of(call: &Call, name: &FullyQualifiedName) -> Result<Self, ApiError> {
         if call.query.boolean("blocking", false)? {
             return Err(ApiError::query("blocking", "a delayed call cannot be blocking"));
         }
-        Self::parse(&call.query, clock::unix_ms())
+        Ok(Self { start: Start::parse(&call.query, clock::unix_ms())?, key: key_of(call, name)? })
     }
 
+    /// Makes a repeat of `keyed` with another delay or key, or without one, a different request.
+    pub fn bind<'a>(delay: Option<&Self>, keyed: KeyedRequest<'a>) -> KeyedRequest<'a> {
+        let Some(delay) = delay else { return keyed };
+        // These texts are part of stored hashes.
+        let keyed = match delay.start {
+            Start::After(ms) => keyed.with_terms(&format!("delay={ms}")),
+            Start::At(unix_ms) => keyed.with_terms(&format!("at={unix_ms}")),
+        };
+        match delay.key {
+            Some(KeyDigest(digest)) => keyed.with_terms(&format!("key={digest}")),
+            None => keyed,
+        }
+    }
+
+    /// # Errors
+    /// 422 · 429 the namespace has too many delayed calls · 503.
+    pub async fn accept(
+        &self,
+        call: &Call,
+        invocation: AdmittedInput<Invocation>,
+        keyed: Option<&KeyedRequest<'_>>,
+    ) -> Result<Bound, ApiError> {
+        // While clocks are disputed, a delay counts from the latest one, so that the call starts early by none.
+        let now_ms: u64 = if matches!(self.start, Start::After(_)) { clock::latest_ms() } else { clock::unix_ms() };
+        let (calls, quota) = (DelayedCalls(&call.state.invoker), &call.state.services.delay_quota);
+        let outcome =
+            calls.accept(invocation, self.start.due_ms(now_ms), self.key, keyed.map(KeyedRequest::claim), quota).await;
+        match (keyed, outcome) {
+            (Some(keyed), outcome) => keyed.accepted(outcome),
+            (None, Ok(id)) => Ok(Bound { id, is_replay: false }),
+            (None, Err(InvocationError::NotRecorded(reason))) => {
+                tracing::warn!(reason, "failed to confirm a delayed call");
+                Err(ApiError::unavailable(UNCONFIRMED))
+            }
+            (None, Err(error)) => Err(error.into()),
+        }
+    }
+}
+
+impl Start {
     fn parse(query: &Query, now_ms: u64) -> Result<Self, ApiError> {
         let after: Option<HumanDuration> = query.parsed_unless_absent("delay", "a duration such as 90s, 3h or 7d")?;
         let at: Option<String> = query.parsed_unless_absent("at", "a time")?;
@@ -84,39 +149,6 @@ impl Delay {
             Self::At(unix_ms) => unix_ms.max(now_ms),
         }
     }
-
-    /// Makes a repeat of `keyed` with another delay, or without one, a different request.
-    pub fn bind<'a>(delay: Option<&Self>, keyed: KeyedRequest<'a>) -> KeyedRequest<'a> {
-        // These texts are part of stored hashes.
-        match delay {
-            Some(Self::After(ms)) => keyed.with_terms(&format!("delay={ms}")),
-            Some(Self::At(unix_ms)) => keyed.with_terms(&format!("at={unix_ms}")),
-            None => keyed,
-        }
-    }
-
-    /// # Errors
-    /// 422 · 429 the namespace has too many delayed calls · 503.
-    pub async fn accept(
-        &self,
-        call: &Call,
-        invocation: AdmittedInput<Invocation>,
-        keyed: Option<&KeyedRequest<'_>>,
-    ) -> Result<Bound, ApiError> {
-        // While clocks are disputed, a delay counts from the latest one, so that the call starts early by none.
-        let now_ms: u64 = if matches!(self, Self::After(_)) { clock::latest_ms() } else { clock::unix_ms() };
-        let (calls, quota) = (DelayedCalls(&call.state.invoker), &call.state.services.delay_quota);
-        let outcome = calls.accept(invocation, self.due_ms(now_ms), keyed.map(KeyedRequest::claim), quota).await;
-        match (keyed, outcome) {
-            (Some(keyed), outcome) => keyed.accepted(outcome),
-            (None, Ok(id)) => Ok(Bound { id, is_replay: false }),
-            (None, Err(InvocationError::NotRecorded(reason))) => {
-                tracing::warn!(reason, "failed to confirm a delayed call");
-                Err(ApiError::unavailable(UNCONFIRMED))
-            }
-            (None, Err(error)) => Err(error.into()),
-        }
-    }
 }
 
 fn parse_time(text: &str) -> Result<u64, ApiError> {
@@ -134,7 +166,7 @@ mod tests {
     const NOW: u64 = 1_893_456_000_000;
 
     fn due_after(query: &str) -> Option<u64> {
-        Delay::parse(&Query::parse(query), NOW).ok().map(|delay| delay.due_ms(NOW) - NOW)
+        Start::parse(&Query::parse(query), NOW).ok().map(|delay| delay.due_ms(NOW) - NOW)
     }
 
     #[test]

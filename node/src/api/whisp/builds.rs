@@ -76,6 +76,7 @@ pub fn get(call: &Call, namespace: &EntityName) -> Result<HttpResponse, ApiError
         versioned_schedules: true,
         hides_fingerprints: call.state.groups.has_level(FeatureLevel::V8),
         forks: true,
+        flow_control: call.state.groups.has_level(FeatureLevel::V8),
         plans: true,
         programs: true,
         toolchains: true,

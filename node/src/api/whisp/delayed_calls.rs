@@ -7,16 +7,36 @@ use protocol::{
     delay::{DelayedCall, DelayedQuery, DelayedSelection},
 };
 use whisp_invoke::DelayedCalls;
-use whisp_public_api::bodies::activations::{CancelledBatch, WaitingCall};
+use whisp_public_api::bodies::activations::{CancelledBatch, CancelledByKey, WaitingCall};
 
 use crate::api::{
     openwhisk::{activations::activation_query, invoke},
-    request::{body::Body, delay::Delay, error::ApiError, extract::Call, respond},
+    request::{
+        body::Body,
+        delay::{self, Delay},
+        error::ApiError,
+        extract::Call,
+        respond,
+    },
 };
 
-/// `POST …/delayed-calls/[{package}/]{name}?delay=|at=&version=`: 202 · the errors of an invocation.
+/// `POST …/delayed-calls/[{package}/]{name}?delay=|at=&key=&version=`: 202 · the errors of an invocation.
 pub async fn post(call: &Call, name: FullyQualifiedName, body: &mut Body) -> Result<HttpResponse, ApiError> {
-    invoke::invoke_when(call, name, body, Some(&Delay::of(call)?)).await
+    let delay = Delay::of(call, &name)?;
+    invoke::invoke_when(call, name, body, Some(&delay)).await
+}
+
+/// `DELETE …/delayed-calls/[{package}/]{name}?key=`: 200 no earlier call waits with the key any more · 400 · 403 · 503.
+pub async fn cancel_by_key(call: &Call, name: FullyQualifiedName) -> Result<HttpResponse, ApiError> {
+    let namespace = &call.caller.namespace;
+    // A call belongs to its caller's namespace, and outlives its action.
+    if name.path.namespace != *namespace {
+        let resolved = call.state.entities.resolve(namespace, &name).await;
+        call.may_read(&name, &resolved).await?;
+    }
+    let key = delay::key_of(call, &name)?.ok_or_else(|| ApiError::query("key", "it must be the key of a call"))?;
+    let cancelled = DelayedCalls(&call.state.invoker).cancel_key(namespace, key).await?;
+    Ok(respond::ok(&CancelledByKey { cancelled }))
 }
 
 /// `GET …/delayed-calls?name=&limit=&skip=&count=`: 200 list or count, the earliest first · 400 · 403 · 503.

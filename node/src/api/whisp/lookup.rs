@@ -31,7 +31,8 @@ const MAX_MAPS: u32 = 200;
 const NOT_KEPT: &str = "Nothing in this namespace has this ID. A request is kept if its web action failed or took a \
     second. An app keeps each minute's first and slowest requests, and 20 of its failures. A request that never reached \
     the action, as with 401, 404, 413 or 429, is not kept. A call through the API is found by its activation ID, and \
-    leaves no record if its user is blocked or deleted. Records expire, and the cluster can be set to store fewer.";
+    leaves no record if its user is blocked or deleted, or if it was delayed and a call with its key has replaced it. \
+    Records expire, and the cluster can be set to store fewer.";
 const DEAD_LETTER: &str = "It has failed, and `whisp dlq show` with this ID shows its dead letter.";
 const BACKLOG_FULL: &str = "It is due, and waits for its share of the namespace's backlog or concurrency limit.";
 /// A due call that still waits after this long has not merely missed a commit.

@@ -1,6 +1,7 @@
 //! Delayed calls. A call waits outside the unfinished work, so it counts towards no backlog and recovery never reads it.
 //! When it is due and its function has a turn in the namespace's share, it becomes ordinary work without an owner.
 
+pub(crate) mod keys;
 pub(crate) mod share;
 pub(crate) mod turns;
 
@@ -10,13 +11,14 @@ use protocol::{
     Activation, ActivationId, EntityName, codec,
     command::ShardReply,
     delay::{AcceptDelayed, DelayOp, DelayReply, DelayedCall, DelayedSize, MAX_DELAY_MS},
+    idempotency::KeyDigest,
 };
 
 use super::{Batch, ID_RANGE_MS, ShardChange, accepted, cancel, dead_letters, payloads, retries, rules};
 use crate::{
     apply::{self, ReadState, State},
     error::StoreError,
-    key_spaces::{Backlog, DelayTimers, DelayedCalls, DelayedQueue, DelayedQueues, KeySpace, UnfinishedValue},
+    key_spaces::{Backlog, DelayTimers, DelayedCalls, DelayedQueue, DelayedQueues, Ended, KeySpace, UnfinishedValue},
 };
 
 /// One op wakes at most this many calls, and stops once it has read this many bytes. Replicas must agree on both.
@@ -41,7 +43,8 @@ impl WakeBudget {
 
 pub fn apply(state: &mut impl State, now_ms: u64, op: &DelayOp, batch: &mut Batch) -> Result<ShardReply, StoreError> {
     match op {
-        DelayOp::Accept(call) => accept(state, now_ms, call, batch),
+        DelayOp::Accept(call) => accept(state, now_ms, call, None, batch),
+        DelayOp::Replace { call, key } => accept(state, now_ms, call, Some(*key), batch),
         DelayOp::Wake { limits } => wake(state, now_ms, limits, batch),
         DelayOp::Cancel { namespace, ids, store } => cancel_all(state, now_ms, namespace, ids, *store, batch),
     }
@@ -51,6 +54,7 @@ fn accept(
     state: &mut impl State,
     now_ms: u64,
     call: &AcceptDelayed,
+    delay_key: Option<KeyDigest>,
     batch: &mut Batch,
 ) -> Result<ShardReply, StoreError> {
     let AcceptDelayed { work, if_lost, limit } = call;
@@ -66,12 +70,26 @@ fn accept(
     if let Some(refusal) = dead_letters::refusal(state, if_lost, work)? {
         return Ok(refusal);
     }
-    let before = apply::get::<DelayedQueues>(state, namespace)?;
-    let used: DelayedSize = before.map(|queue| queue.size).unwrap_or_default();
+    let replaced = match delay_key {
+        Some(delay_key) => keys::find(state, namespace, delay_key)?,
+        None => None,
+    };
+    let used: DelayedSize = apply::get::<DelayedQueues>(state, namespace)?.map(|queue| queue.size).unwrap_or_default();
+    let kept: DelayedSize = replaced.as_ref().map_or(used, |(_, call)| without(used, call));
     let bytes = work.len() as u64 + codec::encoded_len(if_lost);
-    let size = DelayedSize { count: used.count + 1, bytes: used.bytes + bytes };
+    let size = DelayedSize { count: kept.count + 1, bytes: kept.bytes + bytes };
     if size.count > limit.count || size.bytes > limit.bytes {
         return Ok(ShardReply::Delay(DelayReply::Full(used)));
+    }
+    if let Some((replaced, call)) = replaced {
+        // A record would have the status of an error, and count as a failure in usage and statistics.
+        discard(state, namespace, replaced, call)?;
+        apply::put::<Ended>(state, &(replaced.day(), replaced), &());
+        batch.forget(&replaced);
+        batch.changes.push(ShardChange::Finished(replaced));
+    }
+    if let Some(delay_key) = delay_key {
+        keys::bind(state, namespace, delay_key, id);
     }
     apply::put::<DelayedCalls>(
         state,
@@ -79,6 +97,7 @@ fn accept(
         &DelayedCall { name: if_lost.filter_name.clone(), accepted_ms: now_ms, bytes },
     );
     payloads::store(state, &id, work, if_lost)?;
+    let before = apply::get::<DelayedQueues>(state, namespace)?;
     let first = before.map_or(id, |queue| queue.first.min(id));
     replace_queue(state, namespace, before, Some(DelayedQueue { size, first }));
     turns::add(state, namespace, id)?;
@@ -186,7 +205,8 @@ fn remove(
     let mut size: DelayedSize = before.size;
     for (id, call) in calls {
         apply::delete::<DelayedCalls>(state, &(namespace.clone(), *id));
-        size = DelayedSize { count: size.count.saturating_sub(1), bytes: size.bytes.saturating_sub(call.bytes) };
+        keys::unbind(state, namespace, *id)?;
+        size = without(size, call);
     }
     let mut after: Option<DelayedQueue> = None;
     if size.count > 0 {
@@ -197,6 +217,10 @@ fn remove(
     }
     replace_queue(state, namespace, Some(before), after);
     Ok(())
+}
+
+fn without(size: DelayedSize, call: &DelayedCall) -> DelayedSize {
+    DelayedSize { count: size.count.saturating_sub(1), bytes: size.bytes.saturating_sub(call.bytes) }
 }
 
 /// Writes the queue of `namespace`, and keeps its timer in step.

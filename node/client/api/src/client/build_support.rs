@@ -18,4 +18,15 @@ impl Client {
         // Every supported host reports these, even if it cannot build.
         if support.forks && support.versioned_schedules { Ok(support) } else { Err(oldest_host::refusal()) }
     }
+
+    /// For a `feature` that another host would accept and ignore: the key of a delayed call, or a rate.
+    ///
+    /// # Errors
+    /// If the host lacks it, or does not answer.
+    pub fn require_flow_control(&self, feature: &str) -> Result<(), Error> {
+        if self.build_support()?.flow_control {
+            return Ok(());
+        }
+        Err(Error::Failed(format!("{feature} needs a host with Whisp 0.8.0 or later, at feature level 8 or higher")))
+    }
 }

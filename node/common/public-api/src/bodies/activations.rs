@@ -56,6 +56,13 @@ pub struct CancelledBatch {
     pub next: Option<String>,
 }
 
+/// The answer to a request that cancels the delayed call with a key.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CancelledByKey {
+    /// 0 or 1.
+    pub cancelled: u64,
+}
+
 /// An entry of `ordering-keys`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OrderingKey {

@@ -29,6 +29,8 @@ pub struct BuildSupport {
     /// Whether all nodes hide the fingerprints in a project's annotation from viewers and other namespaces.
     pub hides_fingerprints: bool,
     pub forks: bool,
+    /// Whether the cluster has the keys of delayed calls, and applies the annotation `key-rate`.
+    pub flow_control: bool,
     /// Whether it reads the annotation of a plan, and `noCache`.
     pub plans: bool,
     /// Whether its builds install system programs.

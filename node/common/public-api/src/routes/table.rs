@@ -126,7 +126,10 @@ routes! {
         GET ListDelayedCalls: Viewer, Unaudited, Local;
         DELETE CancelDelayedCalls: Deployer, Audited, Local;
     }
-    "/delayed-calls/{action}" { POST DelayCall: Invoker, Unaudited, Local; }
+    "/delayed-calls/{action}" {
+        POST DelayCall: Invoker, Unaudited, Local;
+        DELETE CancelKeyedCall: Invoker, Unaudited, Local;
+    }
     "/ordering-keys" { GET ListOrderingKeys: Viewer, Unaudited, Local; }
     // A dead letter shows its payload.
     "/dead-letters" {

@@ -11,7 +11,7 @@ use protocol::{
     delay::{
         AcceptDelayed, DelayOp, DelayReply, DelayedCall, DelayedPage, DelayedQuery, DelayedSelection, DelayedSize,
     },
-    idempotency::KeyClaim,
+    idempotency::{KeyClaim, KeyDigest},
     peer::leader::{Found, Query},
     work::NewWork,
 };
@@ -49,7 +49,7 @@ impl DelayQuota {
 pub struct DelayedCalls<'a>(pub &'a Invoker);
 
 impl DelayedCalls<'_> {
-    /// Accepts `invocation`, which starts at `due_ms`, and binds `key` to it.
+    /// Accepts `invocation`, which starts at `due_ms`, and binds `key` to it. It replaces the waiting call that has `delay_key`.
     ///
     /// # Errors
     /// After [`InvocationError::NotRecorded`], the call may still run.
@@ -57,6 +57,7 @@ impl DelayedCalls<'_> {
         &self,
         invocation: AdmittedInput<Invocation>,
         due_ms: u64,
+        delay_key: Option<KeyDigest>,
         key: Option<KeyClaim>,
         quota: &DelayQuota,
     ) -> Result<ActivationId, InvocationError> {
@@ -71,7 +72,11 @@ impl DelayedCalls<'_> {
         let terms = backlog.terms_of(&job, Some(&action)).await;
         let NewWork { work, if_lost, .. } = backlog.delayed_work(&job, &action, terms);
         let limit: DelayedSize = *quota.limit;
-        let op = ShardOp::Delay(Arc::new(DelayOp::Accept(Box::new(AcceptDelayed { work, if_lost, limit }))));
+        let call = Box::new(AcceptDelayed { work, if_lost, limit });
+        let op = ShardOp::Delay(Arc::new(match delay_key {
+            Some(key) => DelayOp::Replace { call, key },
+            None => DelayOp::Accept(call),
+        }));
         // A repeat must find the call for as long as it waits.
         let delay_ms = due_ms.saturating_sub(job.work.received_ms);
         let key = key.map(|claim| KeyClaim { ttl_ms: claim.ttl_ms + delay_ms, ..claim });
@@ -113,6 +118,14 @@ impl DelayedCalls<'_> {
         // The read spares the cancellation of other work a commit.
         Ok(self.get(namespace, id).await?.is_some()
             && self.cancel_ids(namespace, vec![id], self.stores(namespace)).await? > 0)
+    }
+
+    /// Cancels the waiting call that has `key`, and returns 1 if there is one.
+    ///
+    /// The op names the call by its ID, because a repeated proposal must not cancel a later call with the key.
+    pub async fn cancel_key(&self, namespace: &EntityName, key: KeyDigest) -> Result<u64, ProposeError> {
+        let ids = self.batch(namespace, DelayedSelection::Key(key)).await?;
+        self.cancel_ids(namespace, ids, self.stores(namespace)).await
     }
 
     /// Cancels one batch of the calls of the action `name` that follow the call `after`. Returns their number, and where

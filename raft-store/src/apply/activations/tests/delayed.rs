@@ -1,5 +1,6 @@
 //! Delayed calls.
 
+mod keys;
 mod turns;
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use protocol::{
 
 use super::*;
 use crate::{
-    key_spaces::{DelayTimers, DelayedCalls, DelayedQueues, DueByName, DueQueues},
+    key_spaces::{CallsByKey, DelayKeys, DelayTimers, DelayedCalls, DelayedQueues, DueByName, DueQueues},
     query::{
         delayed::{due, page},
         waiting::page_within,
@@ -69,8 +70,15 @@ fn waiting(shard: &Shard) -> (Vec<ActivationId>, DelayedSize) {
 }
 
 fn assert_nothing_is_left(shard: &Shard) {
-    let spaces =
-        [DelayedCalls::NUMBER, DelayedQueues::NUMBER, DelayTimers::NUMBER, DueQueues::NUMBER, DueByName::NUMBER];
+    let spaces = [
+        DelayedCalls::NUMBER,
+        DelayedQueues::NUMBER,
+        DelayTimers::NUMBER,
+        DueQueues::NUMBER,
+        DueByName::NUMBER,
+        CallsByKey::NUMBER,
+        DelayKeys::NUMBER,
+    ];
     assert_eq!(shard.state.0.keys().find(|key| spaces.contains(&key[0])), None);
 }
 

@@ -47,6 +47,9 @@ pub struct Invoke {
     /// Start at this time: a local time such as "2030-01-31 12:00", or a time in RFC 3339
     #[arg(long, value_name = "TIME", value_parser = time::parse_instant, conflicts_with = "delay", conflicts_with_all = NOT_DELAYED)]
     at: Option<u64>,
+    /// With --delay or --at, replace the action's waiting call that has this key
+    #[arg(long, value_name = "KEY", value_parser = delayed::parse_key)]
+    delay_key: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -66,6 +69,10 @@ impl Invoke {
             delayed::require_support(&target.client)?;
         }
         let mut route = delayed_route.unwrap_or_else(|| target.name.route(Collection::Actions));
+        if let Some(key) = &self.delay_key {
+            target.client.require_flow_control("--delay-key")?;
+            route = route.query("key", key);
+        }
         if let Some(version) = &self.version {
             super::history::require_versions(&target)?;
             route = route.query("version", version);
@@ -133,6 +140,9 @@ impl Invoke {
                 return Err(Error::Usage(format!("--at ({}) is in the past", time::with_zone(unix_ms))));
             }
             (None, Some(unix_ms)) => ("at", unix_ms.to_string()),
+            (None, None) if self.delay_key.is_some() => {
+                return Err(Error::Usage("--delay-key needs --delay or --at".to_owned()));
+            }
             (None, None) => return Ok(None),
         };
         Ok(Some(delayed::route_of(&Name::parse(&self.name)?).query(parameter, value)))

@@ -31,6 +31,9 @@ pub struct Cancel {
     /// With --all, cancel the action's delayed calls that still wait, and nothing else
     #[arg(long, requires = "all", conflicts_with_all = ["id", "ordering_key"])]
     delayed: bool,
+    /// With --all, cancel only the action's delayed call with this key
+    #[arg(long, value_name = "KEY", requires = "all", conflicts_with_all = ["id", "ordering_key"], value_parser = delayed::parse_key)]
+    delay_key: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -39,7 +42,7 @@ impl Cancel {
     pub fn run(self) -> Result<(), Error> {
         match (&self.id, &self.all) {
             (Some(id), _) => self.cancel_one(id),
-            (None, Some(action)) if self.delayed => self.cancel_delayed(action),
+            (None, Some(action)) if self.delayed || self.delay_key.is_some() => self.cancel_delayed(action),
             (None, Some(action)) => self.cancel_all(action),
             (None, None) => unreachable!("clap requires one of the two"),
         }
@@ -67,12 +70,18 @@ impl Cancel {
 
     fn cancel_delayed(&self, action: &str) -> Result<(), Error> {
         let mut cancelled: u64 = 0;
-        delayed::cancel_all(&self.connection.client()?, &Name::parse(action)?, &mut cancelled).map_err(|error| {
+        let (client, name) = (self.connection.client()?, Name::parse(action)?);
+        let outcome = match &self.delay_key {
+            Some(key) => delayed::cancel_key(&client, &name, key, &mut cancelled),
+            None => delayed::cancel_all(&client, &name, &mut cancelled),
+        };
+        outcome.map_err(|error| {
             error.context(format!("Unable to cancel the delayed calls of '{action}' ({cancelled} were cancelled)"))
         })?;
         if cancelled == 0 {
+            let scope = if self.delay_key.is_some() { " with this key" } else { "" };
             return Err(Error::Failed(format!(
-                "'{action}' has no delayed calls; `whisp activation delayed` lists all"
+                "'{action}' has no delayed calls{scope}; `whisp activation delayed` lists all"
             )));
         }
         if self.connection.json {

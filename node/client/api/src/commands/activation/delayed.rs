@@ -1,7 +1,8 @@
 //! `activation delayed`, and what other commands need of delayed calls.
 
+use protocol::delay::MAX_KEY_BYTES;
 use serde_json::{Value, value::RawValue};
-use whisp_public_api::bodies::activations::{CancelledBatch, WaitingCall};
+use whisp_public_api::bodies::activations::{CancelledBatch, CancelledByKey, WaitingCall};
 
 use super::{name_filter, time};
 use crate::{
@@ -71,6 +72,21 @@ pub(super) fn cancel_all(client: &Client, action: &Name, cancelled: &mut u64) ->
         next = batch.next.map(|cursor| first.clone().query("cursor", cursor));
     }
     Ok(())
+}
+
+/// Cancels the waiting call of `action` that has `key`, and adds it to `cancelled`.
+pub(super) fn cancel_key(client: &Client, action: &Name, key: &str, cancelled: &mut u64) -> Result<(), Error> {
+    client.require_flow_control("--delay-key")?;
+    let answer: CancelledByKey = client.delete(&route_of(action).query("key", key))?.json()?;
+    *cancelled += answer.cancelled;
+    Ok(())
+}
+
+pub(crate) fn parse_key(key: &str) -> Result<String, String> {
+    if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
+        return Err(format!("expected 1 to {MAX_KEY_BYTES} bytes"));
+    }
+    Ok(key.to_owned())
 }
 
 /// The route on which a call of `action` is delayed.
