@@ -73,6 +73,10 @@ pub enum ActiveState {
         node: NodeId,
         start_ms: Option<u64>,
     },
+    /// It is the next work of its ordering keys, and waits for their rate. From feature level 8.
+    ///
+    /// It sorts after `Running`, which does no harm, because no node knows of such work.
+    RateLimited,
 }
 
 /// Selects active activations of one namespace.

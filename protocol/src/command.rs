@@ -287,6 +287,12 @@ pub enum ShardOp {
     /// Answered with [`ShardReply::Accepted`].
     RetireSeries(Arc<crate::call_stats::RetireSeries>),
     Delay(Arc<crate::delay::DelayOp>),
+    /// No work with the ordering keys of `id` starts within `interval_ms` of its start. Answered with
+    /// [`ShardReply::Accepted`], or [`ShardReply::Dropped`] unless it holds keys.
+    SetStartInterval {
+        id: ActivationId,
+        interval_ms: u64,
+    },
 }
 
 /// Logs above this many bytes go into the shard as parts, so that no entry exceeds [`MAX_ENTRY`].

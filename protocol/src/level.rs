@@ -160,6 +160,7 @@ impl ShardOp {
             Self::RetireSeries(_) => FeatureLevel::V7,
             Self::Delay(op) if matches!(**op, DelayOp::Replace { .. }) => FeatureLevel::V8,
             Self::Delay(_) => FeatureLevel::V7,
+            Self::SetStartInterval { .. } => FeatureLevel::V8,
             Self::Incident(op) => op.required_level(),
             Self::Map(op) => op.change.required_level(),
             Self::Kv(write) if write.changes.iter().any(|it| matches!(it.effect, Effect::Replace { .. })) => {

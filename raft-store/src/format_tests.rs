@@ -21,11 +21,12 @@ use crate::{
     },
     key_spaces::{
         ByName, ByStart, CallWindows, CallsByKey, CountKey, Counts, DeadLetterOrdering, DelayKeys, DueByName,
-        DueFunction, DueQueue, DueQueues, Fences, Holders, IncidentSummaries, IncidentSummary, Incidents, KeySpace,
-        List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem, MapItems, MapOutcomes, MapTemplates,
-        MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList, OrderLists, PackageList,
-        RecordValue, Records, Replies, SessionRecord, Sessions, StoredValue, UnfinishedSpace, UnfinishedTasks,
-        UnfinishedValue, Values, WokenCalls, WokenCounts, current_generation_key, generation_prefix, log_key,
+        DueFunction, DueQueue, DueQueues, Fences, FirstPauseEnd, Holders, IncidentSummaries, IncidentSummary,
+        Incidents, KeyPauses, KeySpace, List, ListKey, LogParts, MapExpiries, MapFailures, MapInputs, MapItem,
+        MapItems, MapOutcomes, MapTemplates, MapUsages, Maps, Notices, OrderEntries, OrderEntry, OrderLinks, OrderList,
+        OrderLists, PackageList, PauseEnds, RecordValue, Records, Replies, SessionRecord, Sessions, StartIntervals,
+        StoredValue, UnfinishedSpace, UnfinishedTasks, UnfinishedValue, Values, WokenCalls, WokenCounts,
+        current_generation_key, generation_prefix, log_key,
     },
     types::{Entry, GroupId, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
 };
@@ -244,6 +245,11 @@ fn keys() {
     key::<OrderLists>((name("ns"), fqn().to_string(), "k".to_owned()), "5000026e7300066e732f702f616b");
     key::<OrderEntries>(id(), "5130313233343536373839616263646566");
     key::<DeadLetterOrdering>(id(), "5230313233343536373839616263646566");
+    let ordering_key = || (name("ns"), "a".to_owned(), "k".to_owned());
+    key::<StartIntervals>(id(), "9430313233343536373839616263646566");
+    key::<KeyPauses>(ordering_key(), "9500026e730001616b");
+    key::<PauseEnds>((7, ordering_key()), "96000000000000000700026e730001616b");
+    key::<FirstPauseEnd>((), "97");
     key::<CallsByKey>((name("ns"), KeyDigest(7)), "5600026e7300000000000000000000000000000007");
     key::<DelayKeys>(id(), "5730313233343536373839616263646566");
     key::<DueQueues>(name("ns"), "906e73");

@@ -4,6 +4,7 @@ mod calls;
 mod client;
 mod durability;
 mod pauses;
+mod rates;
 mod repair;
 pub mod self_wait;
 mod visibility;

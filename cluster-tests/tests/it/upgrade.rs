@@ -3,6 +3,7 @@
 mod closed;
 mod deployments;
 pub(crate) mod fixture;
+mod flow_control;
 mod level_1;
 mod level_2;
 mod level_3;

@@ -74,6 +74,12 @@ fn delayed_calls_are_frozen() {
 }
 
 #[test]
+fn key_rates_are_frozen() {
+    assert_sample::<ShardOp>("start-interval");
+    assert_sample::<protocol::cancel::ActiveState>("rate-limited");
+}
+
+#[test]
 fn the_other_variants_of_level_7_are_frozen() {
     assert_sample::<ShardOp>("retire-series");
     assert_sample::<Query>("attempt-query");

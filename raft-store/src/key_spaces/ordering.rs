@@ -52,3 +52,18 @@ key_space!(
 key_space!(
     /// The terms on which a dead letter is ordered when it is redriven, by the id of its last attempt.
     DeadLetterOrdering = 0x52: ActivationId => OrderingTerms, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The milliseconds from the start of unfinished work to the next start with its keys, if its action has a rate. From
+    /// level 8, like all spaces that follow.
+    StartIntervals = 0x94: ActivationId => u64, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
+    /// The keys whose next work may not start yet, with the time at which it may.
+    KeyPauses = 0x95: OrderListKey => u64, |key, out| OrderLists::write(key, out), |from| OrderLists::read(from));
+key_space!(
+    /// [`KeyPauses`] by that time.
+    PauseEnds = 0x96: (u64, OrderListKey) => (),
+    |key, out| OrderLists::write(&key.1, out.u64(key.0)), |from| Some((from.u64()?, OrderLists::read(from)?)));
+key_space!(
+    /// None of [`PauseEnds`] is earlier, and without this row there is none. Scans begin here, and so pass over no
+    /// tombstones of earlier pauses.
+    FirstPauseEnd = 0x97: () => u64, |_key, _out| {}, |_from| Some(()));

@@ -21,7 +21,7 @@ use crate::{
         scan_prefix,
     },
     error::StoreError,
-    key_spaces::{Backlog, Holders, KeySpace, Parent, Parents, UnfinishedSpace, UnfinishedValue},
+    key_spaces::{Backlog, Holders, KeySpace, OrderEntries, Parent, Parents, UnfinishedSpace, UnfinishedValue},
 };
 
 /// The annotation `kind` of a sequence's or a composition's record, as JSON.
@@ -196,6 +196,10 @@ pub(super) fn describe(
 }
 
 fn state_of(state: &impl ReadState, id: ActivationId, unfinished: &UnfinishedValue) -> Result<ActiveState, StoreError> {
+    if unfinished.is_blocked && apply::get::<OrderEntries>(state, &id)?.is_some_and(|entry| entry.waits_for().is_none())
+    {
+        return Ok(ActiveState::RateLimited);
+    }
     Ok(match unfinished.started {
         Some(session) => ActiveState::Running { node: session.node, start_ms: None },
         None => retries::due_ms(state, &id)?.map_or(ActiveState::Queued, |due_ms| ActiveState::Backoff { due_ms }),

@@ -46,8 +46,8 @@ use crate::{
     key_spaces::{
         Backlog, CallWindows, CountByHour, CountByName, DAYS, DeferredEvents, DelayedQueues, FeedStates, Fences,
         FireInputs, Forgotten, IdempotencyKeys, KeyCounts, KeySpace, KvHeads, LetterShares, LogParts, OrderEntries,
-        PayloadsByName, RecordValue, Records, Retries, UnfinishedSpace, UnfinishedValue, Work, day_prefix,
-        day_space_prefix,
+        PayloadsByName, RecordValue, Records, Retries, StartIntervals, UnfinishedSpace, UnfinishedValue, Work,
+        day_prefix, day_space_prefix,
     },
     keys::KeyReader,
     store::{Group, Inner},
@@ -259,7 +259,9 @@ impl ShardReader {
         let entry = |id| self.inner.get_cached::<OrderEntries>(GroupId::Shard(self.shard), &self.group, &id).ok()?;
         let next = entry(id)?.links.iter().find_map(|links| links.next)?;
         let is_next = entry(next)?.links.iter().all(|links| links.previous.is_none_or(|previous| previous == id));
-        is_next.then_some((next, activations::ordering::UNBLOCKED_ATTEMPT))
+        // The end of work with a rate may only pause its keys.
+        let interval = self.inner.get_cached::<StartIntervals>(GroupId::Shard(self.shard), &self.group, &id);
+        (is_next && !matches!(interval, Ok(Some(_)))).then_some((next, activations::ordering::UNBLOCKED_ATTEMPT))
     }
 
     /// The highest fenced incarnation of `node`, or 0 if none is fenced.
@@ -378,10 +380,12 @@ impl ShardReader {
         Ok(apply::get::<Backlog>(&self.frozen(), namespace)?.unwrap_or(0))
     }
 
-    /// When the shard's earliest backoff or wait of a map ends, in milliseconds since the epoch.
+    /// When the shard's earliest backoff, wait of a map or pause of an ordering key ends, in milliseconds since the epoch.
     pub fn next_retry_ms(&self) -> Result<Option<u64>, StoreError> {
         let view = self.frozen();
-        Ok(super::retries::next_due_ms(&view)?.into_iter().chain(super::maps::next_wake_ms(&view)?).min())
+        let pause_ms = activations::ordering::rates::first_end_ms(&view)?;
+        let times = [super::retries::next_due_ms(&view)?, super::maps::next_wake_ms(&view)?, pause_ms];
+        Ok(times.into_iter().flatten().min())
     }
 
     /// The number of the unfinished attempt `id`, if it has a retry policy.

@@ -5,6 +5,7 @@
 //! the client's [`warning`] reports. `whisp` refuses those that [`is_mistake`] recognizes. No message shows a value, because it may be a secret.
 
 pub mod conductor;
+pub mod key_rate;
 pub mod min_warm;
 pub mod protection;
 #[cfg(test)]

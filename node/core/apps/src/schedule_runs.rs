@@ -110,7 +110,9 @@ impl ScheduleRuns {
             (None, _) => without_record(id, RunState::Unknown),
             (Some(_), Some(failed)) => ScheduleRun { state: RunState::Retrying, ..failed },
             (Some(ActiveState::Running { .. }), None) => without_record(id, RunState::Attempt(TaskState::Running)),
-            (Some(ActiveState::Queued), None) => without_record(id, RunState::Attempt(TaskState::Queued)),
+            (Some(ActiveState::Queued | ActiveState::RateLimited), None) => {
+                without_record(id, RunState::Attempt(TaskState::Queued))
+            }
             (Some(ActiveState::Backoff { .. }), None) => without_record(id, RunState::Retrying),
         })
     }

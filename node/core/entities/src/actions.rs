@@ -20,10 +20,12 @@ use protocol::{
     built::BuildRecord,
     command::{Condition, MetaKey, MetaOp, MetaTxn},
     entity::{Action, Collection, Entity, Exec, Parameters},
+    level::FeatureLevel,
     limits::EffectiveLimits,
     messages,
 };
 use whisp_cluster::audit::current_actor;
+use whisp_public_api::settings::key_rate;
 
 pub(super) use self::apps::check_app;
 pub use self::put::PutAction;
@@ -139,6 +141,9 @@ impl Entities {
         self.check_disk_space()?;
         let limits = self.limits(&name.path.namespace).await?;
         put::check_content(&put, &limits, &self.0.limits)?;
+        if put.content.annotations.as_ref().and_then(key_rate::interval_ms).is_some() {
+            self.0.groups.require_level(FeatureLevel::V8, "The annotation 'key-rate' needs")?;
+        }
         if let (Some(annotations), Some(zip)) = (&mut put.content.annotations, &parts.layer) {
             split_layer(annotations, zip.clone()).await;
         }

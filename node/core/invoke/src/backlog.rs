@@ -14,6 +14,7 @@
 //! | `machine`, `dispatch` | the state machine from a queued id to a start, and its effects |
 //! | `execution` | runs started work, and ends all work |
 //! | `successor` | starts ordered work in the commit that ends its predecessor |
+//! | `key_rates` | tells the shard how soon an ordering key may start again |
 //! | `items` | what differs for the items of maps |
 //! | `map_parameters` | caches the parameters that the items of a map share |
 //! | `start_cooldowns` | the maps whose items have just failed to start here |
@@ -30,6 +31,7 @@ mod first_decisions;
 mod in_doubt;
 mod in_flight;
 mod items;
+mod key_rates;
 mod legacy_fires;
 mod machine;
 mod map_parameters;

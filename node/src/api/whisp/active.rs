@@ -29,6 +29,7 @@ use crate::api::{
 const MAX_LISTED: usize = 10_000;
 const ALREADY_ENDED: &str = "The activation has already ended.";
 const NOT_IN_BACKOFF: &str = "The activation is queued or running, so it does not wait for a retry.";
+const RATE_LIMITED: &str = "It waits until the action's key-rate lets its ordering key start again.";
 const IS_DELAYED: &str =
     "The call is delayed, and has not failed. To start it sooner, cancel it and invoke the action again.";
 pub(super) const UNREACHABLE: &str =
@@ -55,7 +56,7 @@ impl CancellationMetrics {
 pub(super) fn describe(namespace: &EntityName, active: &Active, waits_for: Option<&Predecessor>) -> ActiveActivation {
     let Active { root, current, state } = active;
     let (state, start, due) = match *state {
-        ActiveState::Queued => ("queued", None, None),
+        ActiveState::Queued | ActiveState::RateLimited => ("queued", None, None),
         ActiveState::Backoff { due_ms } => ("backoff", None, Some(due_ms)),
         ActiveState::Running { start_ms, .. } => ("running", start_ms, None),
     };
@@ -70,7 +71,7 @@ pub(super) fn describe(namespace: &EntityName, active: &Active, waits_for: Optio
         due,
         current: (current.id != root.id).then(step),
         waits_for: waits_for.cloned(),
-        wait_reason: None,
+        wait_reason: (active.state == ActiveState::RateLimited).then(|| RATE_LIMITED.to_owned()),
         map: None,
     }
 }
@@ -107,11 +108,9 @@ pub(super) async fn explain(
         let awaits_admission = active.state == ActiveState::Queued && ahead.is_none();
         let wait_reason = reasons.of_activation(&active.current.name).filter(|_| awaits_admission);
         let map = maps.iter().copied().find(|map| has_accepted(*map, active.root.id));
-        ActiveActivation {
-            wait_reason: wait_reason.map(str::to_owned),
-            map: map.map(|id| id.to_string()),
-            ..describe(namespace, active, ahead.as_ref())
-        }
+        let mut document = describe(namespace, active, ahead.as_ref());
+        document.wait_reason = document.wait_reason.or(wait_reason.map(str::to_owned));
+        ActiveActivation { map: map.map(|id| id.to_string()), ..document }
     });
     Ok(documents.collect())
 }

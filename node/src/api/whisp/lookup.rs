@@ -161,7 +161,7 @@ impl Lookup<'_> {
             return Err(ApiError::default_of(ErrorCode::Internal));
         };
         let state = match active.state {
-            ActiveState::Queued => JobState::Queued,
+            ActiveState::Queued | ActiveState::RateLimited => JobState::Queued,
             ActiveState::Backoff { .. } => JobState::Backoff,
             ActiveState::Running { .. } => JobState::Running,
         };

@@ -46,7 +46,7 @@ pub async fn list(call: &Call, namespace: EntityName) -> Result<HttpResponse, Ap
         attempt: status.attempt,
         node: match status.head.state {
             ActiveState::Running { node, .. } => Some(node_name(&nodes, node)),
-            ActiveState::Queued | ActiveState::Backoff { .. } => None,
+            ActiveState::Queued | ActiveState::Backoff { .. } | ActiveState::RateLimited => None,
         },
         head: active::describe(&namespace, &status.head, status.waits_for.as_ref()),
     });

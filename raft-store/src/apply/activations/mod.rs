@@ -94,7 +94,7 @@ pub struct Batch {
     /// The feeds whose change logs grew.
     pub(crate) appended: Vec<FeedId>,
     pub(crate) unblocked: Vec<UnblockedWork>,
-    /// Whether a map or a delayed call has begun to wait for a time.
+    /// Whether a map, a delayed call or an ordering key has begun to wait for a time.
     pub(crate) has_new_timer: bool,
     /// The records that were deleted before their expiry.
     pub(crate) deleted_records: Vec<ActivationId>,
@@ -209,7 +209,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batc
     }
     let reply = apply_checked(state, now_ms, op, batch)?;
     maps::settle_ended(state, now_ms, batch)?;
-    ordering::release_ended(state, batch)?;
+    ordering::release_ended(state, now_ms, op, batch)?;
     Ok(reply)
 }
 
@@ -248,6 +248,7 @@ fn apply_checked(
         ShardOp::Advance(advance) => steps::advance(state, now_ms, advance, batch),
         ShardOp::Retry(op) => retries::apply(state, now_ms, op, batch),
         ShardOp::Delay(op) => delayed::apply(state, now_ms, op, batch),
+        ShardOp::SetStartInterval { id, interval_ms } => ordering::rates::set_interval(state, id, *interval_ms),
         ShardOp::AddApiCalls(calls) => api_usage::add(state, calls),
         ShardOp::Keyed(keyed) => idempotency::accept(state, now_ms, keyed, batch),
         ShardOp::Withdraw { id, .. } => idempotency::withdraw(state, id, batch),
@@ -296,6 +297,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Advance(advance) => Some(advance.session),
         ShardOp::Keyed(keyed) => session_of(&keyed.op),
         ShardOp::Withdraw { session, .. } => Some(*session),
+        ShardOp::SetStartInterval { .. } => None,
         ShardOp::ExpireKeys | ShardOp::Cancel(_) | ShardOp::Purge(_) | ShardOp::Kv(_) => None,
         ShardOp::ForgetSessions(_) | ShardOp::RetireSeries(_) | ShardOp::Delay(_) => None,
         ShardOp::AddApiCalls(_) | ShardOp::Incident(_) | ShardOp::Map(_) | ShardOp::Retry(_) => None,

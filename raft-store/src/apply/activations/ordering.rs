@@ -1,16 +1,20 @@
 //! Ordering keys. Work that has an unfinished predecessor is *blocked*: it has no owner and cannot be assigned one, so
-//! no session can start it. The op that ends its last predecessor assigns it to the session that held that one.
+//! no session can start it. The op that ends its last predecessor assigns it to the session that held that one. Work is
+//! also blocked while the [rate](rates) of its key allows no start.
 
 mod admission;
+pub(crate) mod rates;
 
-use protocol::{ActivationId, EntityName, SessionId, ordering::OrderingTerms};
+use protocol::{ActivationId, EntityName, SessionId, command::ShardOp, ordering::OrderingTerms};
 
 pub use self::admission::{first_refusal, refusal, refusal_of_fires};
 use super::{Batch, accepted, delayed, retries::take};
 use crate::{
     apply::{self, State},
     error::StoreError,
-    key_spaces::{OrderEntries, OrderEntry, OrderLinks, OrderList, OrderListKey, OrderLists, UnfinishedValue},
+    key_spaces::{
+        OrderEntries, OrderEntry, OrderLinks, OrderList, OrderListKey, OrderLists, UnfinishedSpace, UnfinishedValue,
+    },
 };
 
 /// The attempt of work that has just been unblocked. The accepting process may still claim attempt 0, and would ignore its
@@ -26,10 +30,34 @@ pub fn append(
     owner: Option<SessionId>,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
-    if link(state, namespace, id, terms)?.waits_for().is_none() {
+    let entry = link(state, namespace, id, terms)?;
+    unblock_if_free(state, namespace, id, &entry, owner, batch)
+}
+
+/// Unblocks `id`, whose position is `entry`, unless it has a predecessor or a paused key.
+fn unblock_if_free(
+    state: &mut impl State,
+    namespace: &EntityName,
+    id: ActivationId,
+    entry: &OrderEntry,
+    owner: Option<SessionId>,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    if entry.waits_for().is_none() && !rates::is_paused(state, namespace, &entry.terms)? {
         accepted::unblock(state, namespace, id, owner, batch)?;
     }
     Ok(())
+}
+
+/// Leaves the oldest work of `key`, whose pause has ended, to recovery. The session of its predecessor is not kept, because a
+/// pause can outlast the cluster in a backup.
+fn resume(state: &mut impl State, key: &OrderListKey, batch: &mut Batch) -> Result<(), StoreError> {
+    let Some(OrderList { head, .. }) = apply::get::<OrderLists>(state, key)? else { return Ok(()) };
+    if !apply::get::<UnfinishedSpace>(state, &head)?.is_some_and(|work| work.is_blocked) {
+        return Ok(());
+    }
+    let entry = apply::get::<OrderEntries>(state, &head)?.ok_or_else(|| incomplete(head))?;
+    unblock_if_free(state, &key.0, head, &entry, None, batch)
 }
 
 /// Appends the unfinished activation `id` to the lists of its keys. Unless it is blocked, they must be idle.
@@ -90,15 +118,18 @@ pub fn transfer(
         apply::put::<OrderLists>(state, &key, &list);
     }
     apply::put::<OrderEntries>(state, &to, &entry);
-    Ok(())
+    rates::transfer(state, from, to)
 }
 
-/// Releases the positions of the work that the current op has ended. This is the op's last step, because until then a retry
+/// Releases the positions of the work that `op` has ended. This is the op's last step, because until then a retry
 /// or the next step of a flow may take one over.
-pub fn release_ended(state: &mut impl State, batch: &mut Batch) -> Result<(), StoreError> {
+pub fn release_ended(state: &mut impl State, now_ms: u64, op: &ShardOp, batch: &mut Batch) -> Result<(), StoreError> {
     while let Some((id, ended)) = batch.ended.pop() {
         delayed::share::release(state, &ended.namespace, id)?;
-        release(state, id, &ended, batch)?;
+        if let Some(entry) = take::<OrderEntries>(state, &id)? {
+            rates::pause(state, now_ms, op, id, list_keys(&ended.namespace, &entry.terms), batch)?;
+            release(state, id, &entry, &ended, batch)?;
+        }
     }
     Ok(())
 }
@@ -106,10 +137,10 @@ pub fn release_ended(state: &mut impl State, batch: &mut Batch) -> Result<(), St
 fn release(
     state: &mut impl State,
     id: ActivationId,
+    entry: &OrderEntry,
     ended: &UnfinishedValue,
     batch: &mut Batch,
 ) -> Result<(), StoreError> {
-    let Some(entry) = take::<OrderEntries>(state, &id)? else { return Ok(()) };
     for (key, &OrderLinks { previous, next }) in list_keys(&ended.namespace, &entry.terms).zip(&entry.links) {
         if previous.is_none() && next.is_none() {
             apply::delete::<OrderLists>(state, &key);
@@ -127,9 +158,7 @@ fn release(
             if list.head == id {
                 list.head = next;
             }
-            if successor.waits_for().is_none() {
-                accepted::unblock(state, &ended.namespace, next, ended.holder(), batch)?;
-            }
+            unblock_if_free(state, &ended.namespace, next, &successor, ended.holder(), batch)?;
         }
         list.len -= 1;
         apply::put::<OrderLists>(state, &key, &list);

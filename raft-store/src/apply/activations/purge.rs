@@ -7,7 +7,9 @@ use protocol::{
     purge::{CallHistory, PurgeOp, Remainder},
 };
 
-use super::{Batch, buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, output_sizes, records};
+use super::{
+    Batch, buckets, call_stats, find_summary, hour_of, idempotency, incidents, kv, ordering, output_sizes, records,
+};
 use crate::{
     apply::{self, ReadState, State, after_prefix, count_down, first_key, has_prefix},
     error::StoreError,
@@ -89,6 +91,7 @@ fn delete_remainder(state: &mut impl State, namespace: &EntityName) -> Result<bo
     }
     incidents::purge(state, namespace)?;
     let mut more = idempotency::purge(state, namespace)?;
+    more |= ordering::rates::purge(state, namespace)?;
     for days in [usage(state, namespace)?, api_usage(state, namespace)?, call_periods(state, namespace)?] {
         days.iter().take(BATCH_DAYS).flatten().for_each(|prefix| delete_prefix(state, prefix));
         more |= days.len() > BATCH_DAYS;

@@ -46,6 +46,7 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &RetryOp, batch: &mut Batc
     match op {
         RetryOp::Wake { now_ms: until_ms } => {
             maps::wake(state, now_ms, *until_ms, batch)?;
+            ordering::rates::wake(state, *until_ms, batch)?;
             wake(state, *until_ms, batch)
         }
         RetryOp::WakeEarly { namespace, id } => wake_early(state, now_ms, namespace, *id, batch),
@@ -130,6 +131,7 @@ pub fn end_attempt(
     if !mistakes::makes(Mistake::RetryReleasesOrderingKey) {
         ordering::transfer(state, &unfinished.namespace, id, next)?;
     }
+    ordering::rates::delay_retry(state, now_ms, record, next)?;
     Ok(Outcome::Retried)
 }
 

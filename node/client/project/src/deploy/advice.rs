@@ -3,6 +3,7 @@
 use protocol::annotations::FORK;
 use serde_json::Value;
 use whisp_client::{Error, platform};
+use whisp_public_api::settings::key_rate;
 
 use super::{
     Operation, Plan,
@@ -10,7 +11,12 @@ use super::{
 };
 use crate::{Project, host::Host, rolled_back};
 
+/// Fails instead if the host would ignore a rate, because the calls would then exceed it.
 pub(super) fn warnings(host: &Host, project: &Project, plan: &Plan) -> Result<Vec<String>, Error> {
+    let mut rates = project.entities.iter().filter_map(|entity| entity.annotations.get(key_rate::ANNOTATION));
+    if rates.any(Value::is_string) && !platform::is_wsk() {
+        host.client.require_flow_control("`key-rate`")?;
+    }
     let forks = project.entities.iter().any(|entity| entity.annotations.get(FORK) == Some(&Value::Bool(true)));
     let of_forks = if forks { host.client.warning_about_forks()?.map(str::to_owned) } else { None };
     let mut warnings = Vec::from_iter(of_forks);

@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use whisp_client::build::PLAN_ANNOTATION;
 use whisp_client::commands::reserved;
 use whisp_plan::{PlanSettings, programs};
+use whisp_public_api::settings::key_rate;
 
 use super::{
     Reader, as_text,
@@ -56,6 +57,7 @@ impl Reader<'_> {
         let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         self.secrets(fields.get("secrets"), &mut annotations);
         self.retries(fields.get("retries"), &mut annotations);
+        self.key_rate(fields.get("key-rate"), &mut annotations);
         let build_secrets = self.build_secrets(fields.get("build-secrets"));
         let programs = self.programs(fields.get("programs"));
         if !build_secrets.is_empty() || !programs.is_empty() {
@@ -130,12 +132,20 @@ impl Reader<'_> {
         }
     }
 
+    fn key_rate(&mut self, node: Option<&Node>, annotations: &mut Map<String, Value>) {
+        let Some((node, rate)) = node.zip(self.parsed(node, key_rate::EXPECTED, key_rate::value_of)) else { return };
+        if annotations.insert(key_rate::ANNOTATION.to_owned(), rate).is_some() {
+            self.error(&node.at, "`key-rate` sets the annotation `key-rate`; remove one of the two");
+        }
+    }
+
     pub(super) fn sequence(&mut self, package: &str, entry: &Entry) {
         let fields = self.fields(Some(&entry.value), "a sequence", SEQUENCE_KEYS);
         let name = in_package(package, &self.name(entry));
         let target = Target::Action(name.clone());
         let (mut annotations, annotation_lines) = self.annotations(fields.get("annotations"), &target);
         self.retries(fields.get("retries"), &mut annotations);
+        self.key_rate(fields.get("key-rate"), &mut annotations);
         self.web(fields.get("web"), &mut annotations);
         if let Some(input) = self.overrides.inputs(&target).first() {
             self.error(&input.at, "a sequence has no inputs; set them on its actions or their package");

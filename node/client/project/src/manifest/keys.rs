@@ -21,7 +21,7 @@ macro_rules! tables {
 pub(super) const ENTITY_OVERRIDES: &[&str] = &["inputs", "annotations", "namespace"];
 pub(super) const APP_OVERRIDES: &[&str] = &["env", "annotations"];
 /// The keys that a stage may set. Of these, a deployment file has only `limits`.
-pub(super) const ACTION_SETTINGS: &[&str] = &["limits", "env", "secrets", "schedule", "retries", "fork"];
+pub(super) const ACTION_SETTINGS: &[&str] = &["limits", "env", "secrets", "schedule", "retries", "key-rate", "fork"];
 pub(super) const APP_SETTINGS: &[&str] = &["limits", "hosts", "access", "secrets", "schedules"];
 
 tables! {
@@ -82,6 +82,7 @@ tables! {
         "schedule": Either(&Text, &Keys("Function schedules")),
             "† A cron pattern, or `false` for none. Removing the key removes the schedule, also without `--prune`.";
         "retries": Integer, "† `max` of the annotation `retry`, from 0 to 100. The annotation may still set `backoff`.";
+        "key-rate": Either(&Text, &Boolean), "† The most starts per ordering key, such as `5/s`, or `false` for no limit.";
         "fork": Boolean, "† Runs a Python function's top level once per node, and starts its containers as forks of that.";
         "secrets": List, "† Names of secrets, which become environment variables.";
         "build-secrets": List, "† Names of secrets that only the build gets.";
@@ -174,6 +175,7 @@ tables! {
     SEQUENCE_KEYS "Sequences" {
         "actions": Required(&List), "The steps, separated by commas or as a list†.";
         "retries": Integer, "† `max` of the annotation `retry`, which applies to each step without a policy of its own.";
+        "key-rate": Either(&Text, &Boolean), "† The most starts per ordering key, such as `5/s`, or `false` for no limit.";
         "annotations": Annotations(Annotated::Sequence), "The sequence's annotations.";
         "web": Either(&Boolean, &Choice(&["raw"])), "Serves the sequence over HTTP.";
         "description": Ignored;

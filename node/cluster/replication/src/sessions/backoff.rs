@@ -1,6 +1,6 @@
 //! The timer of a shard's retries. The leader ends each backoff when it is due, which leaves ordinary unowned work for
-//! [`recovery`](super::recovery) to assign. The same op continues the maps that wait for a time, and the same loop wakes
-//! the delayed calls.
+//! [`recovery`](super::recovery) to assign. The same op continues the maps and the ordering keys that wait for a time,
+//! and the same loop wakes the delayed calls.
 
 use std::{sync::Arc, time::Duration};
 

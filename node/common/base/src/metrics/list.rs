@@ -196,7 +196,7 @@ metrics! {
     ORDERING_WAITING: Gauge "whisp_ordering_waiting" []
         "Activations behind the oldest work of those keys, counted once per key";
     ORDERING_KEY_AGE: Gauge "whisp_ordering_key_age_seconds" ["rank", "state"]
-        "Age of the work that each of the five oldest keys waits for: running, queued, backoff, other_key or none";
+        "Age of the work that each of the five oldest keys waits for: running, queued, backoff, rate, other_key or none";
     ORDERING_KEY_ACTIVATIONS: Gauge "whisp_ordering_key_activations" ["rank"]
         "Unfinished activations of those five keys";
     ORDERING_REFUSALS: Counter "whisp_ordering_refusals_total" ["reason"]

@@ -9,7 +9,7 @@ use super::{
     Annotated::{self, App, Binding, Function, Rule, Sequence, Trigger},
     Flaw, NOT_A_BOOLEAN, Setting, Subject,
     ValueType::{self, Count, Custom, Flag, Truthy},
-    conductor, min_warm, retry, secrets, tags,
+    conductor, key_rate, min_warm, retry, secrets, tags,
 };
 
 /// The largest value of [`KEEP_VERSIONS`].
@@ -96,6 +96,12 @@ settings! {
         })
         .also_called(&["maxretry", "retrypolicy", "retrycount", "maxattempts"])
         .described(r#"[Repeats](../functions/reliable-calls.md) a non-blocking call that fails, as in `{"max": 2, "backoff": "100ms"}`."#);
+    KEY_RATE = Setting::new(key_rate::ANNOTATION, &[Function, Sequence], Custom {
+            summary: || "A rate from `1/d` to `1000/s`, such as `100/15m`, or `false`".to_owned(),
+            json_types: &["boolean", "string"],
+            check: key_rate::check,
+        })
+        .described("Limits the [starts per ordering key](../functions/ordering.md#limit-the-rate). `--key-rate` sets it.");
     FAILURE_ALERT = Setting::new(names::FAILURE_ALERT, &[Function, Sequence, App], Custom {
             summary: || "`true`, `false`, or an object with `failures` and `percent`".to_owned(),
             json_types: &["boolean", "object"],

@@ -62,7 +62,7 @@ pub(crate) fn ended(record: &Activation) -> Option<TaskSummary> {
 pub(crate) fn unfinished(record: &Activation, state: ActiveState) -> Option<TaskSummary> {
     let (state, node) = match state {
         ActiveState::Running { node, .. } => (TaskState::Running, Some(node)),
-        ActiveState::Queued | ActiveState::Backoff { .. } => (TaskState::Queued, None),
+        ActiveState::Queued | ActiveState::Backoff { .. } | ActiveState::RateLimited => (TaskState::Queued, None),
     };
     Some(TaskSummary { state, node, end: None, ..ended(record)? })
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
+use futures_util::future::join;
 use protocol::{NodeId, activation::Response, peer::invoke::RunOutcome, retry::RetryPolicy};
 use whisp_base::clock;
 use whisp_cluster::{
@@ -18,7 +19,7 @@ use whisp_entities::resolved::ResolvedAction;
 use super::{
     Backlog, OwnedActivation, Session,
     execution::{Started, holds_key},
-    items,
+    items, key_rates,
     machine::{Effect, Event, Machine},
     payload::Loaded,
     queueing::{ReservedContainer, accepted_entry, release},
@@ -49,6 +50,8 @@ pub(super) struct Dispatcher {
     /// A container for the work. It is released during a long wait, as there is without a leader.
     held: Option<ReservedContainer>,
     answer: Option<QueueAnswer>,
+    /// What the last decision found: see [`key_rates::interval_ms`].
+    start_interval_ms: Option<u64>,
 }
 
 /// What the queue of `pool` has given the work instead of a container. It applies only while the work resolves to that pool.
@@ -165,7 +168,16 @@ impl Dispatcher {
         job: Job,
         held: Option<ReservedContainer>,
     ) -> Self {
-        Self { backlog: Arc::clone(backlog), machine, owned, job, policy: None, held, answer: None }
+        Self {
+            backlog: Arc::clone(backlog),
+            machine,
+            owned,
+            job,
+            policy: None,
+            held,
+            answer: None,
+            start_interval_ms: None,
+        }
     }
 
     pub fn with_policy(self, policy: Option<RetryPolicy>) -> Self {
@@ -245,6 +257,10 @@ impl Dispatcher {
             Verdict::Expand(_) | Verdict::Reject(_) => true,
         };
         let verdict = items::return_of(backlog, &self.job, needs_start).await.map_or(verdict, Verdict::Reject);
+        self.start_interval_ms = match &verdict {
+            Verdict::Run(action) | Verdict::Expand(action) => key_rates::interval_ms(&self.job, action),
+            Verdict::Reject(_) => None,
+        };
         let Verdict::Run(action) = &verdict else {
             release(self.held.take());
             return Event::Decided { verdict, has_container: false };
@@ -321,8 +337,8 @@ impl Dispatcher {
         {
             return Event::Granted(session);
         }
-        let Some(session) = backlog.gate(waiting.shard).await_leader(&mut self.held, backlog.grant(waiting)).await
-        else {
+        let commits = join(key_rates::commit(backlog, waiting, self.start_interval_ms), backlog.grant(waiting));
+        let ((), Some(session)) = backlog.gate(waiting.shard).await_leader(&mut self.held, commits).await else {
             tracing::info!(
                 activation_id = %waiting.id,
                 "activation not started: reassigned or already finished"
@@ -339,6 +355,7 @@ impl Dispatcher {
             return Event::Gone;
         }
         let Some(session) = backlog.unless_given_up(backlog.next_session()).await else { return Event::Gone };
+        key_rates::commit(backlog, self.owned.waiting, self.start_interval_ms).await;
         let fail = |response: Response| record::fallback(&self.job.work, None, response, clock::unix_ms()).into();
         match backlog.expand(&self.job, action, self.policy, &session).await {
             Ok(()) => Event::Gone,

@@ -16,6 +16,7 @@ use whisp_containers::PoolId;
 use super::{
     Backlog, OwnedActivation, Session,
     dispatch::Dispatcher,
+    key_rates,
     machine::{Effect, Machine},
     payload::Loaded,
     queueing::{ReservedContainer, release},
@@ -48,6 +49,10 @@ impl OrderedSuccessor {
         };
         let (facts, mut loaded) = tokio::time::timeout(READ_TIMEOUT, read).await.ok()??;
         let Verdict::Run(action) = start::decide(&mut loaded.job, facts) else { return None };
+        if key_rates::interval_ms(&loaded.job, &action).is_some() {
+            // Only the dispatcher commits the rate.
+            return None;
+        }
         let fits = context.pool_id(&loaded.job.work, &action) == *container;
         fits.then(|| Box::new(Self { waiting, loaded, predecessor_ended: CancellationToken::new() }))
     }

@@ -41,7 +41,7 @@ impl NodeView {
         let running =
             all.filter(|active| has_accepted(map.id, active.root.id)).filter_map(|active| match active.state {
                 ActiveState::Running { start_ms, .. } => Some((active.root.id, start_ms)),
-                ActiveState::Queued | ActiveState::Backoff { .. } => None,
+                ActiveState::Queued | ActiveState::Backoff { .. } | ActiveState::RateLimited => None,
             });
         let is_short = context.space().was_short();
         Self {

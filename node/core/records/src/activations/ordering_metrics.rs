@@ -165,6 +165,7 @@ fn state_label(key: &KeyStatus) -> &'static str {
         ActiveState::Queued => "queued",
         ActiveState::Backoff { .. } => "backoff",
         ActiveState::Running { .. } => "running",
+        ActiveState::RateLimited => "rate",
     }
 }
 

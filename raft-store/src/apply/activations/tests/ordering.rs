@@ -2,6 +2,7 @@
 
 mod cost;
 mod histories;
+mod rates;
 mod reference;
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use protocol::{
 };
 use serde_json::Value;
 use whisp_imports::{FunctionSource, Resolution, Resolver};
-use whisp_public_api::settings::{Annotated, Subject};
+use whisp_public_api::settings::{Annotated, Subject, key_rate};
 
 use super::{build, check::CheckFlags, declared_runtime, limits, parameters};
 use crate::{
@@ -90,6 +90,9 @@ pub struct Put {
     /// Most containers in the cluster; further calls wait (0: no cap)
     #[arg(long, value_name = "N")]
     instances: Option<u32>,
+    /// Most starts per ordering key, such as 5/s or 100/15m; further calls wait (false: no limit)
+    #[arg(long, value_name = "RATE", value_parser = parse_key_rate)]
+    key_rate: Option<Value>,
     /// Run a Python function's top level once per node, and start its containers as forks that share that memory
     #[arg(long, overrides_with = "no_fork", conflicts_with = "sequence")]
     fork: bool,
@@ -165,6 +168,12 @@ impl Put {
         }
         if self.fork || self.no_fork {
             annotations.insert(protocol::annotations::FORK.to_owned(), raw(self.fork));
+        }
+        if let Some(rate) = &self.key_rate {
+            if rate.is_string() {
+                target.client.require_flow_control("--key-rate")?;
+            }
+            annotations.insert(key_rate::ANNOTATION.to_owned(), raw(rate.clone()));
         }
         if let Some(web) = self.web {
             let is_web = web != Web::False;
@@ -448,6 +457,10 @@ fn check_annotations(
     let entity = if kind == Some("sequence") { Annotated::Sequence } else { Annotated::Function };
     let subject = Subject { is_complete: write == Write::Create, kind, ..Subject::new(entity, &annotations) };
     check_settings(given_keys, &subject)
+}
+
+fn parse_key_rate(text: &str) -> Result<Value, String> {
+    key_rate::value_of(text).ok_or_else(|| format!("expected {}", key_rate::EXPECTED))
 }
 
 /// Refuses new code for an app that has a release command, which only a rollout runs.

@@ -40,6 +40,10 @@ fn state(key: &OrderingKey) -> String {
     if let Some(ahead) = &key.head.waits_for {
         return format!("waiting for the key {}", ahead.key);
     }
+    // In this list, only a rate gives a reason.
+    if key.head.wait_reason.is_some() {
+        return "waiting for its key-rate".to_owned();
+    }
     if let Some(due) = key.head.due {
         return format!("in backoff until {} after attempt {}", time::local(due), key.attempt.saturating_sub(1));
     }

@@ -98,7 +98,7 @@ function isFull({ count, limit }: OrderingKey): boolean {
 
 function stateOf({ head, node, attempt }: OrderingKey): string {
   const running = node && `Running on ${node}`;
-  const queued = head.state === 'queued' && !head.waitsFor && 'Waiting for a container';
+  const queued = head.state === 'queued' && !head.waitsFor && !head.waitReason && 'Waiting for a container';
   const failed = attempt > 1 && `Attempt ${attempt - 1} failed`;
   const retry = head.due !== undefined && `Next at ${formatTime(head.due)}`;
   return [running, queued, failed, retry, detailOf({ ...head, due: undefined })].filter(Boolean).join(' · ');
