@@ -559,7 +559,7 @@ tests:
               summary: Feeds of the source kafka are retrying
               description: >-
                 The dashboard's Triggers page and `whisp trigger get NAME` show the cause. A retrying feed cannot read
-                its source; a paused one is held back by a throttle, the backlog or an ordering key.
+                its source; a paused one waits for a rule, a throttle, the backlog or an ordering key.
 
   - name: one lag grows, one is steady and one shrinks
     interval: 1m

@@ -430,7 +430,7 @@ groups:
           summary: Feeds of the source {{ $labels.source }} are {{ $labels.state }}
           description: >-
             The dashboard's Triggers page and `whisp trigger get NAME` show the cause. A retrying feed cannot read its
-            source; a paused one is held back by a throttle, the backlog or an ordering key.
+            source; a paused one waits for a rule, a throttle, the backlog or an ordering key.
 
       # The unit of the lag depends on the source, so this compares it with its own past instead of a threshold.
       - alert: WhispFeedLagGrowing

@@ -11,6 +11,7 @@ mod mqtt;
 mod ordered;
 pub(crate) mod owners;
 mod postgres;
+mod rules;
 mod s3;
 mod secrets;
 pub(crate) mod webhook;

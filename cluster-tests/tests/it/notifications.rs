@@ -61,7 +61,7 @@ fn a_rule_whose_action_is_gone_is_an_incident_until_either_is_mended() {
     }
     api.delete("/actions/mail").expect(200);
     wait_for_incidents(&api, &["rule deleted 1", "rule disabled 1", "rule kept 1"]);
-    let message = "The action /tester/mail does not exist. The rule drops the events of the trigger orders.";
+    let message = "The action /tester/mail does not exist. The rule runs nothing for the trigger orders.";
     assert_eq!(api.get("/incidents").expect(200)[0]["message"], message);
 
     api.delete("/rules/deleted").expect(200);

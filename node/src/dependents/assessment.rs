@@ -206,7 +206,9 @@ impl<'a> Assessment<'a> {
                 {
                     return None;
                 }
-                format!("the trigger {trigger} has no other active rule, so the events of its feed would run nothing")
+                format!(
+                    "the trigger {trigger} has no other active rule, so its feed would run nothing until it has one"
+                )
             }
             _ => return None,
         };

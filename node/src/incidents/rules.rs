@@ -74,7 +74,7 @@ pub(super) async fn assess(entities: &Entities, name: FullyQualifiedName) -> Res
     let link = RuleLink { rule: rule.fqn(), action: rule.action.clone(), status: RuleStatus::Active };
     let Some(fault) = fault(entities, &rule.namespace, &link).await? else { return Ok(Finding::Healthy) };
     let (trigger, action) = (rule.trigger.name, rule.action);
-    let message = format!("The action /{action} {fault} The rule drops the events of the trigger {trigger}.");
+    let message = format!("The action /{action} {fault} The rule runs nothing for the trigger {trigger}.");
     Ok(Finding::Down { message, count: 1 })
 }
 

@@ -140,7 +140,7 @@ fn a_feed_stops_with_its_rules_its_limit_and_its_user() {
     let clock = TestFeed::create(&node, "clock", ALARM, &every_second());
     let limited = TestFeed::create(&node, "limited", ALARM, &json!({ "cron": "* * * * * *", "maxTriggers": 3 }));
 
-    // Without an active rule, events are consumed and leave no record.
+    // Without an active rule, ticks are consumed and leave no record.
     let unruly = TestFeed::new(&node, "unruly", ALARM);
     node.api().post("/rules/unruly-rule", &json!({ "status": "inactive" })).expect(200);
     unruly.succeeds("CREATE", &every_second());

@@ -12,6 +12,8 @@ use cluster_tests::{
 };
 use serde_json::{Value, json};
 
+use super::rules::{set_status, wait_for_pause};
+
 const FEED: &str = "postgres/changes";
 
 fn start_node() -> TestNode {
@@ -62,6 +64,30 @@ fn assert_contains(text: &str, part: &str) {
 fn each_row_change_fires_once_and_the_slot_goes_with_the_feed() {
     let Some(postgres) = Postgres::start() else { return };
     check_row_changes(postgres);
+}
+
+#[test]
+fn without_a_rule_the_feed_waits_only_if_the_server_bounds_its_slot() {
+    let Some(postgres) = Postgres::start() else { return };
+    let node = start_node();
+    let (api, feed) = (node.api(), TestFeed::create(&node, "rows", FEED, &postgres.feed_parameters()));
+    set_status(&api, "rows-rule", "inactive");
+    for n in 0..2 {
+        postgres.write_numbers(n..n + 1);
+        feed.wait_for_status("the row to be skipped", |status| status["events"] == n + 1);
+    }
+    let gaps = feed.failures();
+    assert!(matches!(&gaps[..], [only] if only.contains("max_slot_wal_keep_size")), "{gaps:?}");
+
+    postgres.admin_sql("ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'; SELECT pg_reload_conf()");
+    wait_for_sql(&postgres, "SHOW max_slot_wal_keep_size", "1GB");
+    // A new feed asks the server at once.
+    let bounded = TestFeed::create(&node, "bounded", FEED, &postgres.feed_parameters());
+    set_status(&api, "bounded-rule", "inactive");
+    postgres.write_numbers(2..4);
+    wait_for_pause(&bounded, "no active rule");
+    set_status(&api, "bounded-rule", "active");
+    assert_eq!((numbers(&bounded.wait_for_fires(2)), bounded.failures().len()), (vec![2, 3], 0));
 }
 
 fn check_row_changes(mut postgres: Postgres) {

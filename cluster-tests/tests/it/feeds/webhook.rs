@@ -99,7 +99,7 @@ fn json_and_forms_reach_the_action() {
     post(&url, &[FORM], &format!("item={}", "\"".repeat(500_000))).expect(413);
     assert_eq!(send("OPTIONS", &url, &[], "").headers["access-control-allow-origin"], "*");
     api.post("/rules/order-rule", &json!({ "status": "inactive" })).expect(200);
-    post(&url, &[JSON], "{}").expect(204);
+    post(&url, &[JSON], "{}").expect(503);
     let expected = [
         json!({ "item": "tea" }),
         json!({ "item": "jam" }),
@@ -224,8 +224,12 @@ fn check_slack(nodes: [&TestNode; 3]) {
     };
 
     let verification = json!({ "token": "legacy-token", "challenge": "3eZbrw1aB", "type": "url_verification" });
-    assert_eq!(deliver(nodes[2], SECRET, 0, &verification).expect(200), json!({ "challenge": "3eZbrw1aB" }));
     let event = |id: &str| json!({ "token": "legacy-token", "type": "event_callback", "event_id": id });
+    // Without an active rule, only the handshake succeeds.
+    super::rules::set_status(&nodes[0].api(), "mention-rule", "inactive");
+    assert_eq!(deliver(nodes[2], SECRET, 0, &verification).expect(200), json!({ "challenge": "3eZbrw1aB" }));
+    deliver(nodes[1], SECRET, 0, &event("Ev1")).expect(503);
+    super::rules::set_status(&nodes[0].api(), "mention-rule", "active");
     deliver(nodes[1], "another secret", 0, &event("Ev0")).expect(403);
     deliver(nodes[1], SECRET, 600, &event("Ev0")).expect(403);
     for id in ["Ev1", "Ev2"] {

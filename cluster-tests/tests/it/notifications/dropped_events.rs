@@ -79,7 +79,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_webhook_is_reported_without_records_unless_its_sender_is_told() {
+    fn a_fire_is_reported_without_records_and_a_webhook_tells_its_sender() {
         let node = start("");
         let api = node.api();
         let feed = TestFeed::new(&node, "order", "webhook/receive");
@@ -94,7 +94,8 @@ mod slow {
         send(r#"{"name": "other"}"#).expect(400);
         assert_eq!(api.get("/incidents").expect(200), json!([]));
         api.delete("/actions/steps").expect(200);
-        send("{}").expect(202);
+        send("{}").expect(503);
+        api.fire_trigger("order", &json!({}));
         wait_for_incidents(&api, &["rule nested 1"]);
         wait::until(TIMEOUT, "the error", || errors(&api, "name=order") == 1);
         api.put_sequence("steps", &["greet"]);

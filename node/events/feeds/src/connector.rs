@@ -62,6 +62,8 @@ enum Method {
     Update(Position),
     Stream(Position),
     Release,
+    /// A connector of release 0.7.0, which is on disk just before a rollback, exits at it. Its streams then start again.
+    CanWait,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -74,6 +76,6 @@ enum FromWorker {
 enum Output {
     /// The call sends no other until this one is acknowledged.
     Batch(Batch),
-    /// The position is empty except after [`Method::Prepare`].
+    /// The position is empty except after [`Method::Prepare`], and `true` or `false` after [`Method::CanWait`].
     Done(Result<Position, SourceError>),
 }

@@ -21,12 +21,13 @@ use whisp_cluster::raft::PROPOSE_TIMEOUT;
 use crate::{
     app_schedules::schedule_of,
     context::{Context, Unavailable},
-    host::{RETRY_WITH_BACKOFF, Refusal},
+    host::{RETRY_WITH_BACKOFF, Refusal, Terms},
     owner::Owner,
     redact::redact,
     source::{Batch, Delivery, Event, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, MAX_POSITION, Position, Source, SourceError},
     sources::kafka::{self, Kafka},
     subscription::{Loaded, Subscription},
+    waiting::Waiting,
 };
 
 /// How long a feed waits before it checks a full backlog again.
@@ -34,6 +35,8 @@ const BACKLOG_RETRY: Duration = Duration::from_millis(100);
 /// The range of delays for [`RETRY_WITH_BACKOFF`].
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
+/// How long a feed waits before it looks at its rules again.
+const RULES_RETRY: Duration = Duration::from_secs(1);
 
 /// A row's old and new key.
 const MAX_EVENT_KEYS: usize = 2;
@@ -72,6 +75,7 @@ impl From<Refusal> for Halt {
             Refusal::Throttled { reason, retry_after } => Self::Paused { reason, retry_after },
             Refusal::BacklogFull { .. } => Self::Paused { reason: refusal.to_string(), retry_after: BACKLOG_RETRY },
             Refusal::Unavailable(reason) => Unavailable(reason).into(),
+            Refusal::Unhandled(reason) => Self::Paused { reason, retry_after: RULES_RETRY },
             Refusal::TooLarge | Refusal::Overrides(_) => Self::Failed(refusal.to_string()),
             Refusal::Conflict | Refusal::Redelivered | Refusal::Gone => Self::Superseded,
         }
@@ -95,6 +99,7 @@ pub(crate) struct Cursor<'a> {
     backlog: u32,
     /// The next delay for [`RETRY_WITH_BACKOFF`]. A commit resets it.
     backoff: Backoff,
+    waiting: Waiting,
 }
 
 impl<'a> Cursor<'a> {
@@ -120,6 +125,7 @@ impl<'a> Cursor<'a> {
             is_partitioned: false,
             backlog,
             backoff: BACKOFF,
+            waiting: Waiting::default(),
         })
     }
 
@@ -195,6 +201,22 @@ impl<'a> Cursor<'a> {
         Ok(true)
     }
 
+    /// Handles events that were refused under `terms` because their rules cannot run.
+    async fn wait_or_skip(&mut self, terms: Terms, reason: String) -> Result<(), Halt> {
+        if self.waiting.is_allowed(self.context, self.loaded).await {
+            return Err(Refusal::Unhandled(reason).into());
+        }
+        // Otherwise the next attempt offers the events to those rules that can run.
+        if !terms.needs_all_rules {
+            self.waiting.skip(&mut self.pending, &reason);
+            // The next commit must replace the stored deferred events, even if none is left.
+            if self.unsaved.is_none() {
+                self.unsaved = Some(self.state.position.clone());
+            }
+        }
+        Ok(())
+    }
+
     async fn commit_some(&mut self) -> Result<(), Halt> {
         let (context, spec) = (self.context, self.loaded.spec());
         let owner = current_owner(context, self.loaded).await?.ok_or(Halt::Superseded)?;
@@ -202,16 +224,23 @@ impl<'a> Cursor<'a> {
         let is_fitted = self.fit_payload_limit(&owner).await?;
         let next = &self.pending[..self.pending.len().min(MAX_BATCH_EVENTS)];
         let schedule = spec.is_app_schedule().then(|| schedule_of(&self.loaded.feed)).transpose()?;
+        let mut terms = self.loaded.terms();
+        terms.needs_all_rules &= !self.waiting.is_ruled_out();
         let admit = |backlog| match &schedule {
             Some(schedule) => context.host.admit_ticks(&owner, &spec.trigger, schedule, next, backlog),
-            None => context.host.admit_from(self.loaded.source, &owner, &spec.trigger, next, backlog),
+            None => context.host.admit(terms, &owner, &spec.trigger, next, backlog),
         };
         let admitted = match admit(self.backlog).await {
             Err(Refusal::BacklogFull { .. }) => {
                 self.backlog = context.states(spec.namespace(), Vec::new()).await?.1;
-                admit(self.backlog).await?
+                admit(self.backlog).await
             }
-            admitted => admitted?,
+            admitted => admitted,
+        };
+        let admitted = match admitted {
+            Ok(admitted) => admitted,
+            Err(Refusal::Unhandled(reason)) => return self.wait_or_skip(terms, reason).await,
+            Err(refusal) => return Err(refusal.into()),
         };
         let counts = admitted.counts();
         let (taken, rest) = self.pending.split_at(counts.total());
@@ -221,7 +250,8 @@ impl<'a> Cursor<'a> {
             return Ok(());
         }
         let is_stored = self.unsaved.is_none() && !self.is_split;
-        let (events, remaining) = (counts.fired + counts.without_rules, rest.len() as u32);
+        let consumed = self.waiting.with_skipped(counts);
+        let (events, remaining) = (consumed.fired + consumed.without_rules, rest.len() as u32);
         let progress = Progress {
             position: self.unsaved.as_ref().unwrap_or(&self.state.position).clone(),
             remaining,
@@ -234,7 +264,8 @@ impl<'a> Cursor<'a> {
         let guard = Guard::Position { sequence: self.state.sequence, progress };
         match admitted.commit(FeedChange { feed: spec.id, guard, events, gaps: counts.gaps, last_gap }).await {
             Ok(committed) => {
-                context.metrics.of(self.loaded.source).committed(counts);
+                context.metrics.of(self.loaded.source).committed(consumed);
+                self.waiting.committed(counts);
                 self.pending.drain(..counts.total());
                 self.is_split = false;
                 self.backlog = committed.backlog;

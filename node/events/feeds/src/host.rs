@@ -11,6 +11,9 @@ use crate::{
     source::{Event, Source},
 };
 
+/// Why no rule takes the events of a trigger.
+pub const NO_RULE: &str = "The trigger has no active rule, so nothing runs.";
+
 #[async_trait]
 pub trait Host: Send + Sync {
     /// The subject that owns a feed of `namespace` whose CREATE names no key.
@@ -36,23 +39,15 @@ pub trait Host: Send + Sync {
     /// [`Refusal`] if there are events and not even the first is admitted.
     async fn admit(
         &self,
+        terms: Terms,
         owner: &Identity,
         trigger: &FullyQualifiedName,
         events: &[Event],
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal>;
 
-    /// Like [`Host::admit`], for events of a source that may give them ordering keys or, for changes of state, a depth.
-    async fn admit_from(
-        &self,
-        _source: &'static dyn Source,
-        owner: &Identity,
-        trigger: &FullyQualifiedName,
-        events: &[Event],
-        backlog: u32,
-    ) -> Result<Box<dyn Admitted>, Refusal> {
-        self.admit(owner, trigger, events, backlog).await
-    }
+    /// Why [`Host::admit`] refuses the events of `trigger` as [`Refusal::Unhandled`] if they need all rules.
+    async fn obstacle(&self, trigger: &FullyQualifiedName) -> Option<String>;
 
     /// Like [`Host::admit`], for the ticks of a schedule, which become tasks of `app`.
     async fn admit_ticks(
@@ -100,6 +95,14 @@ pub trait Host: Send + Sync {
     async fn delete_trigger(&self, trigger: &FullyQualifiedName, rules: Rules) -> Result<(), String>;
 }
 
+/// How the events of one feed are admitted.
+#[derive(Clone, Copy)]
+pub struct Terms {
+    pub source: &'static dyn Source,
+    /// Whether an event is refused while any active rule cannot run its action. Otherwise one that can is enough.
+    pub needs_all_rules: bool,
+}
+
 /// What happens to the rules of a trigger that is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
@@ -124,7 +127,7 @@ pub trait Admitted: Send {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     pub fired: u32,
-    /// Consumed without a record, because the trigger has no active rule.
+    /// Consumed although nothing runs, as the ticks of a schedule are without an active rule.
     pub without_rules: u32,
     /// Including payloads above the namespace's limit.
     pub failed: u32,
@@ -157,6 +160,9 @@ pub enum Refusal {
     BacklogFull { count: u32, allowed: u32 },
     #[error("{0}")]
     Unavailable(String),
+    /// The trigger has no active rule, or one cannot run its action. The text names them, so it is not for outsiders.
+    #[error("{0}")]
+    Unhandled(String),
     #[error("The event is too large to fire with the trigger's parameters and rules.")]
     TooLarge,
     /// A pushed event would set a variable, a protected parameter or a conductor's state.

@@ -16,6 +16,7 @@
 //! | `schedule`, `stream`, `push` | the three ways in which events arrive |
 //! | `notices`, `stalls` | the feed of incidents, and the incidents of feeds |
 //! | `cursor`, `shard` | committing events together with the position |
+//! | `waiting` | whether a feed may wait for its rules |
 //! | `connector` | the sandboxed process that talks to servers |
 //! | `releases` | cleaning up after deleted feeds |
 //! | `monitor`, `status`, `metrics`, `redact` | what READ and `/metrics` show |
@@ -49,6 +50,7 @@ mod stream;
 mod subscription;
 mod supervisor;
 mod unread;
+mod waiting;
 
 use std::sync::{Arc, atomic::AtomicBool};
 

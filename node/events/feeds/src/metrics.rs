@@ -19,8 +19,9 @@ pub(crate) struct SourceMetrics {
     states: [Gauge; State::ALL.len()],
     pub lag: Gauge,
     pub duplicates: Counter,
+    /// Includes the deliveries that a webhook has refused.
+    pub without_rules: Counter,
     fired: Counter,
-    without_rules: Counter,
     failed: Counter,
     gaps: Counter,
     errors: Counter,

@@ -18,7 +18,7 @@ const MAX_LAG: u64 = 1 << 42;
 pub(crate) enum State {
     Active,
     Connecting,
-    /// Waiting for a throttle, the backlog or a leader.
+    /// Waiting for its rules, a throttle, the backlog or a leader.
     Paused,
     /// Backing off after an error.
     Retrying,

@@ -25,6 +25,8 @@ use crate::{
 pub(crate) const MAX_IN_FLIGHT: usize = 1024;
 /// Outlasts an election, and is below the 10 s after which GitHub gives up.
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// The sender is an outsider, so this names no rule or action.
+const UNHANDLED: &str = "The webhook has no active rule, or a rule cannot run its action. Send the event again later.";
 
 /// A feed that accepts pushed events.
 #[derive(Clone)]
@@ -57,8 +59,6 @@ pub enum Pushed {
     /// With the id of the trigger's record.
     Fired(ActivationId),
     Duplicate,
-    /// The trigger has no active rule. The delivery id is not remembered.
-    NoRules,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -91,6 +91,7 @@ impl From<Refusal> for PushError {
             Refusal::TooLarge => Self::TooLarge(text),
             Refusal::Overrides(_) => Self::Invalid(text),
             Refusal::Gone => Self::Gone,
+            Refusal::Unhandled(_) => Self::Unavailable(UNHANDLED.to_owned()),
             Refusal::Unavailable(_) | Refusal::Conflict | Refusal::Redelivered => Self::Unavailable(text),
         }
     }
@@ -175,27 +176,27 @@ async fn fire(
     let (spec, metrics) = (loaded.spec(), context.metrics.of(loaded.source));
     let changed = || PushError::Unavailable("The feed changed while the event was received.".to_owned());
     let owner = current_owner(context, loaded).await?.ok_or_else(changed)?;
-    let admitted = context.host.admit_from(loaded.source, &owner, &spec.trigger, events, 0).await?;
+    let admitted = context.host.admit(loaded.terms(), &owner, &spec.trigger, events, 0).await;
+    if matches!(admitted, Err(Refusal::Unhandled(_))) {
+        metrics.without_rules.inc();
+    }
+    let admitted = admitted?;
     let counts = admitted.counts();
     if counts.failed > 0 {
         return Err(PushError::TooLarge("The event is larger than the namespace's payload limit.".to_owned()));
     }
-    if counts.fired > 0 {
-        let change = FeedChange { feed: spec.id, guard: Guard::Delivery(delivery), events: 1, gaps: 0, last_gap: None };
-        return match admitted.commit(change).await {
-            Ok(committed) => {
-                metrics.committed(counts);
-                Ok(committed.first.map_or(Pushed::NoRules, Pushed::Fired))
-            }
-            Err(Refusal::Redelivered) => {
-                metrics.duplicates.inc();
-                Ok(Pushed::Duplicate)
-            }
-            Err(refusal) => Err(refusal.into()),
-        };
+    let change = FeedChange { feed: spec.id, guard: Guard::Delivery(delivery), events: 1, gaps: 0, last_gap: None };
+    match admitted.commit(change).await {
+        Ok(committed) => {
+            metrics.committed(counts);
+            committed.first.map(Pushed::Fired).ok_or_else(|| PushError::Unavailable(messages::NOT_CONFIRMED.to_owned()))
+        }
+        Err(Refusal::Redelivered) => {
+            metrics.duplicates.inc();
+            Ok(Pushed::Duplicate)
+        }
+        Err(refusal) => Err(refusal.into()),
     }
-    metrics.committed(counts);
-    Ok(Pushed::NoRules)
 }
 
 fn hash(delivery_id: &str) -> DeliveryId {

@@ -21,7 +21,7 @@ use crate::{
     Feeds,
     app_schedules::{self, problem, schedule_of},
     context::{Context, Unavailable},
-    host::Refusal,
+    host::{NO_RULE, Refusal},
     owner::Owner,
     source::{Event, Schedule, Source},
     sources::alarms::{self, Alarms},
@@ -37,7 +37,6 @@ const ATTEMPTS: usize = 32;
 const PAGE: usize = 100;
 /// Outlasts an election.
 const RUN_TIMEOUT: Duration = Duration::from_secs(10);
-const NO_RULE: &str = "The trigger has no active rule, so nothing runs.";
 pub const NOT_SERVING: &str = "No version of the app is in service.";
 
 pub struct Schedules {
@@ -99,7 +98,7 @@ impl Schedules {
             let schedule = schedule_of(&loaded.feed)?;
             (context.host.admit_ticks(&owner, &spec.trigger, &schedule, &events, 0).await, NOT_SERVING)
         } else {
-            (context.host.admit_from(loaded.source, &owner, &spec.trigger, &events, 0).await, NO_RULE)
+            (context.host.admit(loaded.terms(), &owner, &spec.trigger, &events, 0).await, NO_RULE)
         };
         let admitted = admitted.map_err(refused)?;
         if admitted.counts().without_rules > 0 {
@@ -247,6 +246,7 @@ fn refused(refusal: Refusal) -> EntityError {
         Refusal::TooLarge => ErrorCode::TooLarge,
         Refusal::Overrides(_) => ErrorCode::BadRequest,
         Refusal::Gone => ErrorCode::NotFound,
+        Refusal::Unhandled(_) => ErrorCode::Conflict,
         Refusal::Unavailable(_) | Refusal::Conflict | Refusal::Redelivered => ErrorCode::Unavailable,
     };
     EntityError::refused(code, refusal.to_string())

@@ -112,6 +112,11 @@ pub trait Source: Send + Sync {
         None
     }
 
+    /// Whether the server keeps more and more for a feed that waits, so that [`Connector::can_wait`] must allow it.
+    fn may_fill_server(&self) -> bool {
+        false
+    }
+
     /// Adds to `config` what [`Connector::update`] must know about the `previous` one. The result is not stored.
     fn add_previous(&self, _config: &mut Value, _previous: &Value) {}
 
@@ -161,6 +166,11 @@ pub trait Connector: Send + Sync {
     /// Delivers the events after `position` until an error occurs. It is called again after a backoff, with the
     /// committed position. After a failover, the previous node's connection may still be open.
     async fn stream(&self, feed: &Feed, position: Position, sink: &mut dyn Sink) -> SourceError;
+
+    /// Whether the server bounds what it keeps for the feed. See [`Source::may_fill_server`].
+    async fn can_wait(&self, _feed: &Feed) -> Result<bool, SourceError> {
+        Ok(true)
+    }
 
     /// Removes what [`Connector::prepare`] created, also if that failed. Idempotent, and retried after an error.
     async fn release(&self, _feed: &Feed) -> Result<(), SourceError> {

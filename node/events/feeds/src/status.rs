@@ -105,9 +105,23 @@ pub(crate) async fn statuses(
     let (states, health) = join(states, join_all(keys.into_iter().map(|(node, keys)| ask(context, node, keys)))).await;
     let mut states = states.map(|(states, _)| states).unwrap_or_default().into_iter();
     let mut health: HashMap<String, Option<Health>> = health.into_iter().flatten().collect();
+    // A webhook has no task that could report why it refuses deliveries.
+    let mut obstacles: HashMap<String, String> = HashMap::new();
+    for (_, feed) in &feeds {
+        let is_pushed = feed.spec.source().is_some_and(|source| matches!(source.delivery(), Delivery::Push));
+        if is_pushed && let Some(reason) = context.host.obstacle(&feed.spec.trigger).await {
+            obstacles.insert(feed.spec.key(), reason);
+        }
+    }
     let status = |(owner, feed): &(Owner, Subscription)| {
         let key = feed.spec.key();
         let mut status = render(feed, suspension(owner), states.next().flatten(), health.remove(&key));
+        if status["state"] == State::Active.name()
+            && let Some(reason) = obstacles.remove(&key)
+        {
+            status["state"] = State::Paused.name().into();
+            status["pauseReason"] = reason.into();
+        }
         status["node"] = placement.owner(&key).and_then(|node| context.changes.node_name(node)).into();
         if let Owner::Allowed(identity) = owner {
             status["subject"] = identity.subject.as_str().into();

@@ -22,6 +22,7 @@ use whisp_cluster::{data_key::DataKey, documents::Versioned, entities::EntityErr
 use crate::{
     app_schedules::{self, ScheduleSource},
     context::{Context, Unavailable},
+    host::Terms,
     owner::Owner,
     secrets::{self, Reference},
     source::{Connector, Delivery, Feed, Source},
@@ -226,6 +227,12 @@ impl Loaded {
                 .map_or(changed_ms, |tick| tick.saturating_sub(1).min(changed_ms)),
             _ => changed_ms,
         }
+    }
+
+    /// A source or a sender keeps an event that is refused, whereas a schedule that waited for one rule would cost the
+    /// others their ticks.
+    pub fn terms(&self) -> Terms {
+        Terms { source: self.source, needs_all_rules: !matches!(self.source.delivery(), Delivery::Schedule(_)) }
     }
 
     pub fn watch(&self) -> Option<Watch> {

@@ -35,8 +35,8 @@ const ALLOW_HEADERS: HeaderValue = HeaderValue::from_static("Content-Type, Idemp
 
 /// Handles a delivery. `path` is the undecoded path after [`PATH`].
 ///
-/// 202 fired · 200 duplicate, ping, challenge or any success for Slack · 204 no active rule ·
-/// 303 form with a redirect · 400 · 403 signature · 404 no such webhook · 413 · 415 · 429 · 503.
+/// 202 fired · 200 duplicate, ping, challenge or any success for Slack · 303 form with a redirect · 400 ·
+/// 403 signature · 404 no such webhook · 413 · 415 · 429 · 503, also without an active rule.
 pub(crate) async fn answer(
     request: &HttpRequest,
     path: &str,
@@ -109,7 +109,6 @@ async fn deliver(
         (_, Some(location)) => HttpResponse::SeeOther().insert_header((LOCATION, location)).finish(),
         (Pushed::Fired(id), None) => invoke::accepted(&id),
         (Pushed::Duplicate, None) => respond::ok(&json!({ "duplicate": true })),
-        (Pushed::NoRules, None) => HttpResponse::NoContent().finish(),
     })
 }
 

@@ -11,6 +11,7 @@ use cluster_tests::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
+use crate::feeds::rules::wait_for_pause;
 
 const CHANGES: &str = "postgres/changes";
 
@@ -21,13 +22,6 @@ fn numbers(payloads: &[Value]) -> Vec<u64> {
 fn connectors(node: &TestNode) -> Vec<Process> {
     let is_connector = |process: &Process| process.is_alive() && process.command_line().contains("feed-connector");
     proc::descendants(node.pid()).into_iter().filter(is_connector).collect()
-}
-
-#[track_caller]
-fn wait_for_pause(feed: &TestFeed, reason: &str) {
-    feed.wait_for_status(reason, |status| {
-        status["state"] == "paused" && status["pauseReason"].as_str().is_some_and(|text| text.contains(reason))
-    });
 }
 
 #[track_caller]

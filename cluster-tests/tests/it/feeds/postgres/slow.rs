@@ -242,7 +242,7 @@ fn a_large_transaction_resumes_in_its_middle_and_backpressure_holds_nothing() {
     assert_eq!(numbers(&feed.wait_for_fires(2510)), (0..2510).collect::<Vec<_>>());
     wait_for_sql(&postgres, &slot, "f|f");
 
-    // A backlog of several reads. Without a rule the events are counted but leave no records.
+    // A backlog of several reads. Without a rule or a bound on the slot, the events are counted and leave one gap.
     node.api().delete("/rules/rows-rule").expect(200);
     node.stop();
     for start in [10_000, 40_000, 70_000] {
@@ -250,7 +250,7 @@ fn a_large_transaction_resumes_in_its_middle_and_backpressure_holds_nothing() {
     }
     node.start_again();
     let status = feed.wait_for_status("the backlog", |status| status["lag"] == 0 && status["events"] == 65_510);
-    assert_eq!(status["gaps"], 0);
+    assert_eq!(status["gaps"], 1);
 }
 
 #[test]

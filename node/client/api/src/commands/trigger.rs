@@ -361,11 +361,14 @@ fn report(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     print_notes(target, invocation)
 }
 
-/// Repeats what a reader must not miss in a feed's result: warnings, gaps, a webhook's URL and the next fires.
+/// Repeats what a reader must not miss in a feed's result: warnings, a pause, gaps, a webhook's URL and the next fires.
 fn print_notes(target: &Target, invocation: &Invocation) -> Result<(), Error> {
     let result: Value = serde_json::from_str(invocation.result()).unwrap_or_default();
     let texts = |name: &str| result[name].as_array().into_iter().flatten().filter_map(Value::as_str);
     texts("warnings").for_each(output::warning);
+    if let Some(reason) = result["status"]["pauseReason"].as_str() {
+        output::warning(format_args!("the feed is paused: {reason}"));
+    }
     let (gaps, last) = (&result["status"]["gaps"], &result["status"]["lastGap"]);
     if let Some((date, message)) = last["date"].as_str().zip(last["message"].as_str()) {
         output::warning(format_args!("the feed has missed events (gaps: {gaps}), last at {date}: {message}"));

@@ -1,5 +1,6 @@
 //! Admits the events of a feed. Where a fire over HTTP would be refused or would skip a rule, because of a throttle,
-//! the backlog, an ordering key or a server error, a feed waits.
+//! the backlog, an ordering key, a missing action or a server error, a feed waits. It also waits for an active rule,
+//! unless it is a schedule.
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use protocol::{
     entity::{RuleLink, RuleStatus, Trigger},
     identity::Identity,
     json::{Members, ObjectWriter},
+    messages,
 };
 use whisp_base::{clock, task::boxed};
 use whisp_entities::auth::{Authenticator, Role};
@@ -16,7 +18,7 @@ use whisp_entities::{EntityError, arguments::rule_payload, secrets::SecretName};
 use whisp_feeds::{
     Unavailable,
     app_schedules::AppSchedule,
-    host::{Admitted, Counts, Host, Refusal, Rules},
+    host::{Admitted, Counts, Host, Refusal, Rules, Terms},
     source::{Delivery, Event, Source},
     sources::{state, webhook::is_standard_header},
 };
@@ -26,7 +28,7 @@ use super::{
     Firing, Invoker, RuleOutcome,
     feed_commit::{FeedBatch, FeedRecord, unavailable},
     has_active_rule, parameters_json,
-    rules::ResolvedRule,
+    rules::{self, ResolvedRule},
 };
 use crate::{
     flow::OutsideNames,
@@ -65,23 +67,22 @@ impl Host for FeedHost {
 
     async fn admit(
         &self,
+        terms: Terms,
         owner: &Identity,
         trigger: &FullyQualifiedName,
         events: &[Event],
         backlog: u32,
     ) -> Result<Box<dyn Admitted>, Refusal> {
-        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, None).await?))
+        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, terms).await?))
     }
 
-    async fn admit_from(
-        &self,
-        source: &'static dyn Source,
-        owner: &Identity,
-        trigger: &FullyQualifiedName,
-        events: &[Event],
-        backlog: u32,
-    ) -> Result<Box<dyn Admitted>, Refusal> {
-        Ok(Box::new(self.0.admit_events(owner, trigger, events, backlog, Some(source)).await?))
+    async fn obstacle(&self, name: &FullyQualifiedName) -> Option<String> {
+        let trigger = self.0.0.context.entities.trigger(name).await.ok()?;
+        let mut resolved = Vec::new();
+        for link in trigger.links() {
+            resolved.push(self.0.resolve_rule(&name.path.namespace, link).await);
+        }
+        rules::obstacle(&trigger, &resolved, true)
     }
 
     async fn admit_ticks(
@@ -143,22 +144,28 @@ impl Invoker {
         name: &FullyQualifiedName,
         events: &[Event],
         backlog: u32,
-        source: Option<&'static dyn Source>,
+        terms: Terms,
     ) -> Result<FeedBatch, Refusal> {
         self.0.context.check_space(&owner.namespace).map_err(unavailable)?;
         let entities = &self.0.context.entities;
         let trigger = entities.trigger(name).await.map_err(refusal)?;
         let max_payload = self.max_event_bytes(owner).await?;
-        let delivery = source.map(Source::delivery);
-        let sender = match delivery {
-            Some(Delivery::Schedule(_)) => Sender::Member,
-            _ => Sender::outside(PROTECT_PARAMETERS.is_on(&trigger.annotations)),
-        };
+        let (source, delivery) = (terms.source, terms.source.delivery());
+        let is_schedule = matches!(delivery, Delivery::Schedule(_));
+        let sender =
+            if is_schedule { Sender::Member } else { Sender::outside(PROTECT_PARAMETERS.is_on(&trigger.annotations)) };
         let (template, resolved) = self.template(owner, &trigger, sender).await?;
-        let invocations = template.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count();
+        let invocations = invocations(&template);
         let (allowed, is_active) = (self.0.context.config.backlog_limit, has_active_rule(&trigger));
+        // The commit uses the rules as they were resolved here, so none that changes meanwhile can drop an event.
+        if (is_active || !is_schedule)
+            && events.iter().any(|event| event.payload().is_some())
+            && let Some(reason) = rules::obstacle(&trigger, &resolved, terms.needs_all_rules)
+        {
+            return Err(Refusal::Unhandled(reason));
+        }
         // A stream leaves the last quarter of the backlog to callers and schedules.
-        let allowed = if matches!(delivery, Some(Delivery::Stream)) { allowed - allowed / 4 } else { allowed };
+        let allowed = if matches!(delivery, Delivery::Stream) { allowed - allowed / 4 } else { allowed };
         let room = allowed.saturating_sub(backlog) as usize;
         // A failed event has a log line for each rule too, so it takes the room of a fire.
         let events = &events[..events.len().min(self.fires_per_entry(&template, events))];
@@ -166,14 +173,14 @@ impl Invoker {
         let fits = |payload: &RawJson| payload.as_str().len() as u64 <= max_payload;
         let fires: Vec<&Event> =
             events.iter().filter(|event| event.payload().is_some_and(fits)).take(max_fires).collect();
-        let (max_fires, source_keys, key_refusal) = match self.ordered_fires(&template, source, &fires).await? {
+        let (max_fires, source_keys, key_refusal) = match self.ordered_fires(&template, Some(source), &fires).await? {
             Some(ordered) => (ordered.source_keys.len(), ordered.source_keys, ordered.refusal),
             None => (max_fires, Vec::new(), None),
         };
         let mut no_room = key_refusal.unwrap_or(Refusal::BacklogFull { count: backlog, allowed });
         let turn = match delivery {
             // The sender of a webhook is a caller, who cannot wait for a turn.
-            Some(Delivery::Push) => Ok(FeedTurn::unshared(max_fires)),
+            Delivery::Push => Ok(FeedTurn::unshared(max_fires)),
             _ if !is_active => Ok(FeedTurn::unshared(max_fires)),
             _ => self.throttle().feed_turn(owner, || name.to_string(), max_fires.min(fires.len()), invocations).await,
         };
@@ -218,15 +225,15 @@ impl Invoker {
                         &template,
                         &resolved,
                         payload,
-                        self.0.context.with_source(lineage_of(source, payload), source.map(|it| it.name())),
+                        self.0.context.with_source(lineage_of(source, payload), Some(source.name())),
                     );
+                    let (overriding, unsuitable) = (reject_overriding(&mut firing), check_input(&mut firing));
                     // Only a webhook has a sender who can be told.
-                    if let Some(text) = reject_overriding(&mut firing)
-                        && matches!(delivery, Some(Delivery::Push))
+                    if let Some(text) = overriding.or(unsuitable)
+                        && matches!(delivery, Delivery::Push)
                     {
                         return Err(Refusal::Overrides(text));
                     }
-                    check_input(&mut firing);
                     firing.source_keys = source_keys.next().flatten();
                     records.push(FeedRecord::Fire(Box::new(firing)));
                 }
@@ -317,8 +324,9 @@ fn reject_overriding(firing: &mut Firing) -> Option<&'static str> {
     first
 }
 
-/// Applies the checks that every fire gets.
-fn check_input(firing: &mut Firing) {
+/// Applies the checks that every fire gets. If they reject a rule, returns a reason that names no parameter.
+fn check_input(firing: &mut Firing) -> Option<&'static str> {
+    let before = invocations(firing);
     if firing.rules.iter().any(|(_, rule)| rule.depends_on_input())
         && let Ok(input) = rule_payload(&firing.parameters, &firing.headers, &firing.payload)
     {
@@ -327,6 +335,11 @@ fn check_input(firing: &mut Firing) {
             .map(|(link, rule)| (link, rule.for_input(&input, &firing.parameters, &firing.payload)))
             .collect();
     }
+    (invocations(firing) < before).then_some(messages::FINAL_PARAMETERS)
+}
+
+fn invocations(firing: &Firing) -> usize {
+    firing.rules.iter().filter(|(_, rule)| matches!(rule, RuleOutcome::Invoke(_))).count()
 }
 
 /// The `__ow_headers` of `event` and the rest of it, if a header may hold a credential. The headers of a fire are
@@ -341,8 +354,8 @@ fn split_secret_headers(event: &RawJson) -> Option<(RawJson, RawJson)> {
 }
 
 /// The activations of a change of state inherit its depth.
-fn lineage_of(source: Option<&'static dyn Source>, payload: &RawJson) -> Lineage {
-    if source.is_some_and(|source| source.name() == state::State.name()) {
+fn lineage_of(source: &dyn Source, payload: &RawJson) -> Lineage {
+    if source.name() == state::State.name() {
         return Lineage::of_change(state::depth(payload), rand::random());
     }
     new_lineage()

@@ -15,6 +15,7 @@ use whisp_entities::{
     EntityError,
     resolved::{ActionType, ResolvedAction},
 };
+use whisp_feeds::host::NO_RULE;
 
 use super::Invoker;
 use crate::flow::{self, KnownStep, OutsideNames};
@@ -39,6 +40,16 @@ impl ResolvedRule {
                 candidate.clone()
             }
             Self::Canary { stable, .. } => stable.clone(),
+        }
+    }
+
+    /// Why a fire may not invoke the action, whatever its payload is.
+    fn rejection(&self) -> Option<&str> {
+        match self {
+            Self::Single(RuleOutcome::Rejected(text))
+            | Self::Canary { candidate: RuleOutcome::Rejected(text), .. }
+            | Self::Canary { stable: RuleOutcome::Rejected(text), .. } => Some(text),
+            Self::Single(_) | Self::Canary { .. } => None,
         }
     }
 
@@ -194,6 +205,18 @@ impl Invoker {
             }),
             Err(error) => RuleOutcome::of_error(link, error),
         }
+    }
+}
+
+/// Why a feed's event must not fire now: no rule of `trigger` would run, or with `needs_all` an active one would not.
+/// `rules` are in the order of its links.
+pub(super) fn obstacle(trigger: &Trigger, rules: &[ResolvedRule], needs_all: bool) -> Option<String> {
+    let active = || trigger.links().iter().zip(rules).filter(|(link, _)| link.status == RuleStatus::Active);
+    let runs_any = active().any(|(_, rule)| rule.rejection().is_none());
+    match active().find_map(|(link, rule)| Some((link, rule.rejection()?))) {
+        Some(_) if runs_any && !needs_all => None,
+        Some((link, text)) => Some(format!("The rule {} cannot run /{}: {text}", link.rule.name, link.action)),
+        None => (!runs_any).then(|| NO_RULE.to_owned()),
     }
 }
 

@@ -42,6 +42,10 @@ impl Connectors {
         self.request(source, feed, Method::Update(position.to_owned())).await.map(drop)
     }
 
+    pub async fn can_wait(&self, source: &dyn Source, feed: &Feed) -> Result<bool, SourceError> {
+        Ok(self.request(source, feed, Method::CanWait).await? == "true")
+    }
+
     pub async fn release(&self, source: &dyn Source, feed: &Feed) -> Result<(), SourceError> {
         if source.connector().is_some_and(Connector::needs_release) {
             self.request(source, feed, Method::Release).await?;

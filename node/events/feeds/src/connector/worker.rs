@@ -91,6 +91,7 @@ impl Link {
             Method::Update(position) => connector.update(&feed, &position).await.map(|()| Position::new()),
             Method::Stream(position) => Err(connector.stream(&feed, position, self).await),
             Method::Release => connector.release(&feed).await.map(|()| Position::new()),
+            Method::CanWait => connector.can_wait(&feed).await.map(|can_wait| can_wait.to_string()),
         };
         result.map_err(|SourceError(text)| SourceError(redact(source, &feed, &text)))
     }

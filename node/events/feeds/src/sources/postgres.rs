@@ -103,6 +103,10 @@ impl Source for Postgres {
         Parameters::from_iter([("slot".into(), name), ("publication".into(), publication)])
     }
 
+    fn may_fill_server(&self) -> bool {
+        true
+    }
+
     fn add_previous(&self, config: &mut Value, previous: &Value) {
         config[PREVIOUS_TABLES] = previous["tables"].clone();
     }
@@ -147,6 +151,11 @@ impl Connector for Postgres {
     async fn stream(&self, feed: &Feed, position: Position, sink: &mut dyn Sink) -> SourceError {
         let Err(error) = stream::run(feed, &position, sink).await;
         error.into()
+    }
+
+    async fn can_wait(&self, feed: &Feed) -> Result<bool, SourceError> {
+        let session = Session::open(feed).await?;
+        Ok(Slot(&session).is_bounded().await?)
     }
 
     async fn release(&self, feed: &Feed) -> Result<(), SourceError> {

@@ -80,6 +80,12 @@ impl Slot<'_> {
         })
     }
 
+    /// Whether the server invalidates the slot before its log grows beyond some size.
+    pub(super) async fn is_bounded(self) -> Result<bool, Error> {
+        let row = self.0.client.query_one("SELECT current_setting('max_slot_wal_keep_size') <> '-1'", &[]).await?;
+        Ok(row.try_get(0)?)
+    }
+
     /// Decodes whole transactions up to `end` into a cursor, without consuming them.
     ///
     /// `WITH HOLD` makes the server finish at once and spill to disk. While the feed waits for its sink, the session

@@ -31,11 +31,12 @@ export function formatLag({ source, status: { lag } }: Feed): string {
 }
 
 /** Why the feed is not firing, or `undefined` if it is. */
-export function stallReason({ status }: Feed): string | undefined {
+export function stallReason({ source, status }: Feed): string | undefined {
   switch (status.state) {
     case 'retrying':
       return `The source failed and is being retried: ${status.lastError?.message ?? 'no cause was reported'}`;
     case 'paused':
+      if (source === 'webhook' || source === 'github') return `It refuses deliveries: ${status.pauseReason ?? ''}`;
       return `Paused; the source keeps its events: ${status.pauseReason ?? 'no cause was reported'}`;
     case 'suspended':
       return 'The owner of the feed is blocked. It continues when an operator unblocks them.';
