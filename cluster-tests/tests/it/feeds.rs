@@ -7,6 +7,7 @@ pub(crate) mod deploy;
 mod github;
 mod kafka;
 mod lifecycle;
+mod missed_ticks;
 mod mqtt;
 mod ordered;
 pub(crate) mod owners;

@@ -17,7 +17,6 @@ use whisp_cluster::{
     roster::{KEY_SETTING, Roster, SettingValues},
 };
 use whisp_entities::EntityError;
-use whisp_records::activations::retention;
 
 use crate::config::{NodeConfig, shared};
 
@@ -89,9 +88,9 @@ impl FirstStart {
         )))
     }
 
-    /// Call it before records can expire.
+    /// Call it before records can expire and schedules tick.
     pub async fn finish(self, groups: &Groups) -> io::Result<()> {
-        retention::hold_after_restore(groups).await.map_err(io::Error::other)?;
+        groups.record_restore().await.map_err(io::Error::other)?;
         fs::remove_file(self.0)
     }
 }

@@ -24,6 +24,7 @@
 //! | [`migration`] | raising older data to the oldest level that is served |
 //! | `token` | rotating the cluster token |
 //! | [`documents`] | tables of `meta` for feeds, the gateway and certificates |
+//! | `restored` | when the cluster was restored from a backup |
 //! | [`batcher`] | summing counts in memory, and committing them to shards |
 //! | `audit` | the trail of who changed what |
 //! | `blob_error` | the errors that blobs and entities share |
@@ -53,6 +54,7 @@ pub mod older_release;
 pub mod peer_clocks;
 pub mod raft;
 pub mod read_lease;
+mod restored;
 pub mod roster;
 pub mod sessions;
 mod shared_index;

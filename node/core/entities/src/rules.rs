@@ -150,6 +150,9 @@ impl Entities {
         if trigger.1.links().len() >= MAX_RULES && trigger.1.status_of(&link.rule).is_none() {
             return Err(EntityError::bad_request(messages::too_many_rules(&rule.trigger, MAX_RULES)));
         }
+        if status == RuleStatus::Active && trigger.1.links().iter().all(|other| other.status != RuleStatus::Active) {
+            whisp_feeds::schedule_control::drop_missed_ticks(&self.0.meta, &rule.trigger, txn)?;
+        }
         self.change_trigger(txn, trigger, |trigger| trigger.attach(link));
         Ok(())
     }

@@ -21,6 +21,9 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RETRY: Duration = Duration::from_millis(500);
 const ERROR_RETRY: Duration = Duration::from_secs(5);
 
+const RESTORED: &str =
+    "Skipped the ticks from the backup until its restore, because the old cluster may have fired them.";
+
 /// A schedule waits for a clock that was set back by at most this much, so that no tick fires twice.
 const MAX_SETBACK_MS: u64 = 5 * 60_000;
 
@@ -71,9 +74,9 @@ pub(crate) fn first_run(context: &Context, loaded: &Loaded, schedule: &dyn Sched
 async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, Halt> {
     let read = move |context: &Context| {
         let Some(loaded) = context.load(&key)? else { return Ok(None) };
-        Ok(Some((context.owner_of(&loaded)?, loaded)))
+        Ok(Some((context.owner_of(&loaded)?, loaded, context.groups.restored_ms()?)))
     };
-    let Some((owner, loaded)) = context.read_latest(read).await? else { return Ok(None) };
+    let Some((owner, loaded, restored_ms)) = context.read_latest(read).await? else { return Ok(None) };
     if owner == Owner::Deleted {
         context.delete_orphan(&loaded).await?;
         return Ok(None);
@@ -85,7 +88,7 @@ async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, 
     }
     let mut cursor = Cursor::open(context, &loaded).await?;
     cursor.flush().await?;
-    let (from, now) = (loaded.subscription.fired_until(cursor.position()), clock::unix_ms());
+    let (mut from, now) = (loaded.subscription.fired_until(cursor.position()), clock::unix_ms());
     if is_in_future(from) {
         let gap = "The clock was set back, so the schedule continues from the present. Ticks may fire a second time.";
         cursor.offer(Batch { events: vec![Event::Gap(gap.to_owned())], position: now.to_string() })?;
@@ -96,6 +99,15 @@ async fn run_once(context: &Arc<Context>, key: Arc<str>) -> Result<Option<u64>, 
                 .await?;
         }
         return Ok(Some(after(MIN_RETRY)));
+    }
+    // A restore in the future had a wrong clock, and must not hold back the ticks until then.
+    if let Some(restored_ms) = restored_ms.filter(|restored_ms| (from..=now).contains(restored_ms))
+        && schedule.next(&loaded.feed, from).is_ok_and(|tick| tick <= restored_ms)
+        && schedule.repeats(&loaded.feed)
+    {
+        cursor.offer(Batch { events: vec![Event::Gap(RESTORED.to_owned())], position: restored_ms.to_string() })?;
+        cursor.flush().await?;
+        from = restored_ms;
     }
     if schedule.next(&loaded.feed, from).is_ok_and(|tick| tick <= now) {
         let (events, position) = schedule.due(&loaded.feed, from, now);

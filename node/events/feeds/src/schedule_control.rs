@@ -6,12 +6,15 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use protocol::{
     ActivationId, EntityName, ErrorCode, FullyQualifiedName, codec,
-    command::MetaKey,
+    command::{MetaKey, MetaTxn},
+    document::Document,
     entity::{Entity, RuleStatus},
     feed::{FeedChange, Guard},
+    identity::UserDeletion,
     messages,
     spelling::shown,
 };
+use raft_store::MetaReader;
 use serde_json::Value;
 use whisp_base::{clock, task::boxed};
 use whisp_cluster::{entities::EntityError, raft::PROPOSE_TIMEOUT};
@@ -156,13 +159,35 @@ fn paused(loaded: &Loaded) -> Subscription {
     feed
 }
 
-/// Drops the ticks of the pause. If no other tick follows, they count as late instead, so that a `once` still fires.
+/// Drops the ticks of the pause, except that of a `once`.
 fn resumed(loaded: &Loaded) -> Subscription {
-    let (mut feed, now_ms) = (loaded.subscription.clone(), clock::unix_ms());
-    if feed.disabled.take().is_some() && Alarms.next(&loaded.feed, now_ms).is_ok() {
-        feed.ticks_after_ms = crate::schedule::start_at(now_ms);
+    let mut feed = loaded.subscription.clone();
+    if feed.disabled.take().is_some() && Alarms.repeats(&loaded.feed) {
+        feed.ticks_after_ms = crate::schedule::start_at(clock::unix_ms());
     }
     feed
+}
+
+/// Makes `txn`, which gives `trigger` its only active rule, drop the ticks that its alarm has missed until now. The alarm
+/// passes over them by itself, but after an outage it may not have run yet. Blocking.
+///
+/// # Errors
+/// [`EntityError`] if the feed cannot be read.
+pub fn drop_missed_ticks(
+    meta: &MetaReader,
+    trigger: &FullyQualifiedName,
+    txn: &mut MetaTxn,
+) -> Result<(), EntityError> {
+    let feed = Subscription::read_in(meta, trigger, txn)?;
+    let Some(mut feed) = feed.filter(|feed| is_schedule(&feed.spec) && feed.disabled.is_none()) else { return Ok(()) };
+    let (key, last_user) = (feed.spec.key(), UserDeletion::last_user_key(feed.spec.namespace()));
+    let revision = |key: MetaKey| meta.get(&key).map(|stored| stored.map(|stored| stored.revision));
+    // A new revision would revive a feed that is about to be deleted with its user.
+    if revision(UserDeletion::meta_key(&last_user))? < revision(Subscription::meta_key(&key))? {
+        feed.ticks_after_ms = feed.ticks_after_ms.max(clock::unix_ms());
+        txn.ops.push(feed.put(&key));
+    }
+    Ok(())
 }
 
 fn is_schedule(spec: &Spec) -> bool {

@@ -141,6 +141,9 @@ pub trait Schedule: Send + Sync {
 
     /// The events for the ticks in `after_ms + 1 ..= now_ms`, within the limits of a [`Batch`], and the new position.
     fn due(&self, feed: &Feed, after_ms: u64, now_ms: u64) -> (Vec<Event>, u64);
+
+    /// False for a feed with a single tick, which fires however late it is, even after a pause or a restore.
+    fn repeats(&self, feed: &Feed) -> bool;
 }
 
 /// What happens to a feed that has no more events.

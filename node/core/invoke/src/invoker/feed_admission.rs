@@ -216,6 +216,8 @@ impl Invoker {
                     };
                     match admitted {
                         Ok(admitted) => permits.extend(admitted),
+                        // A tick that was stored behind its gap would fire later, even if it is no longer the latest.
+                        Err(refusal) if is_schedule && counts.fired == 0 => return Err(refusal),
                         Err(refusal) if counts.total() == 0 => return Err(refusal),
                         Err(_) => break,
                     }

@@ -108,7 +108,7 @@ impl Invoker {
                     };
                     match admitted {
                         Ok(admitted) => permits.extend(admitted),
-                        Err(refusal) if ticks.is_empty() => return Err(refusal),
+                        Err(refusal) if counts.fired == 0 => return Err(refusal),
                         Err(_) => break,
                     }
                     counts.fired += 1;

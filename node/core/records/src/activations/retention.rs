@@ -3,16 +3,11 @@
 use std::time::Duration;
 
 use protocol::{
-    codec,
-    command::{MetaKey, MetaOp, ShardOp, ShardReply},
-    level::FeatureLevel,
+    command::{ShardOp, ShardReply},
     retry::RetryReply,
 };
 use whisp_base::{background, clock, live::LiveSetting, test_hooks};
-use whisp_cluster::{
-    peer_clocks,
-    raft::{Groups, ProposeError},
-};
+use whisp_cluster::{peer_clocks, raft::Groups};
 
 /// Interval between expiry rounds. An idle round costs one small log entry per shard.
 const INTERVAL: Duration = Duration::from_secs(3600);
@@ -23,20 +18,6 @@ const FLUSH_DELAY: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 /// Retry delay when no peer reports its time.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The setting of `meta` with the time at which a restored cluster first started, in milliseconds since the epoch.
-const RESTORED_SETTING: &str = "restored";
-
-/// Lets no record expire for one retention period, so that those of an old backup can be read.
-///
-/// # Errors
-/// [`ProposeError`].
-pub async fn hold_after_restore(groups: &Groups) -> Result<(), ProposeError> {
-    if groups.has_level(FeatureLevel::V8) {
-        let (key, value) = (MetaKey::Setting(RESTORED_SETTING.to_owned()), codec::encode(&clock::latest_ms()));
-        groups.write_if(Vec::new(), vec![MetaOp::Put { key, value, list: None }]).await?;
-    }
-    Ok(())
-}
 
 /// At startup and then hourly, deletes the records of days that ended more than `retention` ago from the shards this
 /// node leads. Skips the round if peers disagree with the local clock: a clock years ahead would delete everything.
@@ -96,9 +77,10 @@ fn first_kept_day(now_ms: u64, retention: Duration) -> u32 {
     (kept_since / DAY.as_millis() as u64) as u32
 }
 
+/// No record expires for one `retention` after a restore, so that those of an old backup can be read.
 async fn expire_records(groups: &Groups, now_ms: u64, retention: Duration) {
-    match groups.setting::<u64>(RESTORED_SETTING) {
-        Ok(Some(restored)) if Duration::from_millis(now_ms.saturating_sub(restored.value)) < retention => {
+    match groups.restored_ms() {
+        Ok(Some(restored_ms)) if Duration::from_millis(now_ms.saturating_sub(restored_ms)) < retention => {
             tracing::info!("skipping record expiry: the cluster was restored recently");
         }
         Ok(_) => drop_before(groups, first_kept_day(now_ms, retention)).await,

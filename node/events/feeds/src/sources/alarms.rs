@@ -159,6 +159,10 @@ impl Schedule for Alarms {
         let Ok(ticks) = Ticks::of(&timing) else { return (Vec::new(), after_ms) };
         ticks.due(|tick_ms| payload_at(&feed.config, tick_ms), after_ms, now_ms)
     }
+
+    fn repeats(&self, feed: &Feed) -> bool {
+        !matches!(timing_of(&feed.config), Ok(Timing { kind: Kind::Once { .. }, .. }))
+    }
 }
 
 /// The payload of the tick that is planned for `tick_ms`.

@@ -257,19 +257,39 @@ fn a_late_tick_has_its_planned_time_until_that_option_is_unset() {
 }
 
 #[test]
-fn a_long_outage_leaves_one_gap_but_a_once_still_fires() {
+fn a_long_outage_fires_only_the_latest_tick() {
     let fire = Event::Fire(json!({ "payload": "" }).into());
     let feed = create("alarm", json!({ "cron": "* * * * *" }));
     assert_eq!(Alarms.due(&feed, ms(NOW), ms("2030-01-01T00:11")), (vec![fire.clone(); 11], ms("2030-01-01T00:11")));
 
     let back = ms("2031-01-01T00:00:30");
-    let (events, position) = Alarms.due(&feed, ms(NOW), back);
-    let gap =
-        "Skipped the ticks from 2030-01-01T00:01:00Z until 2030-12-31T23:50:30Z, which were more than 10 minutes late.";
-    assert_eq!((&events[0], &events[1..], position), (&Event::Gap(gap.into()), &vec![fire.clone(); 10][..], back));
+    let gap = "Skipped the ticks from 2030-01-01T00:01:00Z until before 2031-01-01T00:00:00Z, because the schedule \
+               was more than 10 minutes behind.";
+    assert_eq!(Alarms.due(&feed, ms(NOW), back), (vec![Event::Gap(gap.into()), fire.clone()], back));
+
+    for (action, mut parameters, now, gaps, latest) in [
+        ("alarm", json!({ "cron": "0 3 * * *" }), "2030-01-01T03:20", 0, "2030-01-01T03:00:00Z"),
+        ("alarm", json!({ "cron": "0 3 * * *" }), "2030-01-05T02:59:59", 1, "2030-01-04T03:00:00Z"),
+        ("alarm", json!({ "cron": "0 3 * * *" }), "2030-01-05T03:00", 1, "2030-01-05T03:00:00Z"),
+        ("alarm", json!({ "cron": "0 3 * * *", "stopDate": "2030-01-04" }), "2031-01-01", 1, "2030-01-03T03:00:00Z"),
+        ("alarm", json!({ "cron": "0 0 29 feb *" }), "2041-01-01", 1, "2040-02-29T00:00:00Z"),
+        (
+            "interval",
+            json!({ "minutes": 60, "startDate": "2030-01-02" }),
+            "2030-01-03T05:59",
+            1,
+            "2030-01-03T05:00:00Z",
+        ),
+    ] {
+        parameters["includeTime"] = true.into();
+        let (events, position) = Alarms.due(&create(action, parameters), ms(NOW), ms(now));
+        let times: Vec<_> = events.iter().filter_map(Event::payload).filter_map(scheduled_time).collect();
+        assert_eq!((times, events.len(), position), (vec![latest.to_owned()], 1 + gaps, ms(now)));
+    }
 
     let once = create("once", json!({ "date": "2030-01-02" }));
     assert_eq!(Alarms.due(&once, ms(NOW), back), (vec![fire], back));
+    assert!(Alarms.repeats(&feed) && !Alarms.repeats(&once));
     // The clock of a new owner may be behind the position.
     assert_eq!(Alarms.due(&feed, back, back - 5000), (vec![], back));
 }

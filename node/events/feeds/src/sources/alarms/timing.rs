@@ -9,8 +9,8 @@ use super::date::{self, Date};
 use crate::source::{End, Event, Invalid, MAX_BATCH_BYTES, MAX_BATCH_EVENTS};
 
 pub(super) const MINUTE_MS: u64 = 60_000;
-/// Ticks of a repeating alarm that are later than this are skipped. It covers a failover and a reboot, and bounds the
-/// burst after a long outage.
+/// An alarm that has fallen further behind than this fires only its latest tick. A failover or a reboot thus loses no
+/// tick, and a long outage causes no burst.
 const MAX_LATE_MINUTES: u64 = 10;
 
 /// The stored schedule of an alarm.
@@ -109,19 +109,35 @@ impl<'a> Ticks<'a> {
         Some(tick).filter(|tick| self.timing.stop.as_ref().is_none_or(|stop| *tick <= stop.ms))
     }
 
+    /// The last tick from the tick `first` up to `until_ms`. It bisects, because an outage can span millions.
+    fn latest(&self, first: u64, until_ms: u64) -> u64 {
+        // `latest` is a tick, and none is in `end + 1 ..= until_ms`.
+        let (mut latest, mut end) = (first, until_ms);
+        while latest < end {
+            let middle = latest + (end - latest) / 2;
+            match self.after(middle).filter(|tick| *tick <= until_ms) {
+                Some(tick) => latest = tick,
+                None => end = middle,
+            }
+        }
+        latest
+    }
+
     /// One batch of the ticks in `after_ms + 1 ..= now_ms`, and the time up to which it covers them.
     pub(super) fn due(&self, payload_at: impl Fn(u64) -> RawJson, after_ms: u64, now_ms: u64) -> (Vec<Event>, u64) {
         let (mut events, mut position) = (Vec::new(), after_ms);
         let oldest_ms = now_ms.saturating_sub(MAX_LATE_MINUTES * MINUTE_MS);
-        if !matches!(self.timing.kind, Kind::Once { .. })
-            && let Some(first) = self.after(after_ms).filter(|first| *first < oldest_ms)
-        {
-            events.push(Event::Gap(format!(
-                "Skipped the ticks from {} until {}, which were more than {MAX_LATE_MINUTES} minutes late.",
-                date::display(first),
-                date::display(oldest_ms),
-            )));
-            position = oldest_ms - 1;
+        if let Some(first) = self.after(after_ms).filter(|first| *first < oldest_ms) {
+            let latest = self.latest(first, now_ms);
+            if first < latest {
+                events.push(Event::Gap(format!(
+                    "Skipped the ticks from {} until before {}, because the schedule was more than {MAX_LATE_MINUTES} \
+                     minutes behind.",
+                    date::display(first),
+                    date::display(latest),
+                )));
+                position = latest - 1;
+            }
         }
         let room = (MAX_BATCH_BYTES / payload_at(now_ms).as_str().len()).min(MAX_BATCH_EVENTS);
         while let Some(tick) = self.after(position).filter(|tick| *tick <= now_ms) {
