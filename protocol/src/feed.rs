@@ -52,6 +52,9 @@ pub enum FeedOp {
         progress: Progress,
         watch: Watch,
     },
+    /// Like [`FeedOp::Commit`], but a fire only leaves a skipped record while an activation of the feed's last run is
+    /// unfinished. From feature level 8.
+    CommitUnlessRunning(FeedCommit),
 }
 
 /// Fires a feed's trigger and records the progress, all or nothing.

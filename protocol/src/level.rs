@@ -149,6 +149,7 @@ impl ShardOp {
             Self::RaiseLevel(level) => *level,
             Self::AddApiCalls(_) => FeatureLevel::V2,
             Self::Feed(op) if matches!(**op, FeedOp::OpenWatch { .. }) => FeatureLevel::V3,
+            Self::Feed(op) if matches!(**op, FeedOp::CommitUnlessRunning(_)) => FeatureLevel::V8,
             Self::Feed(_) => FeatureLevel::V2,
             Self::Retry(op) if matches!(**op, RetryOp::WakeEarly { .. }) => FeatureLevel::V5,
             Self::Retry(_) => FeatureLevel::V2,

@@ -26,7 +26,7 @@ pub mod annotation {
     pub const NOT_STARTED: &str = "notStarted";
     /// Marks an interactive task whose client was still following it when it failed. It opens no incident.
     pub const ATTENDED: &str = "attended";
-    /// Marks a tick of a schedule that ran no command.
+    /// Marks a tick of a schedule that ran nothing. For an alarm, the record of the fire has it.
     pub const SKIPPED: &str = "skipped";
     /// The revision at which the app of a tick was created, if that was at feature level 5 or later.
     pub const INCARNATION: &str = "incarnation";

@@ -14,6 +14,7 @@ mod level_7;
 mod load;
 mod maps;
 mod migration;
+mod schedules;
 mod shop;
 mod slow;
 mod state;

@@ -54,9 +54,11 @@ fn ops_have_their_frozen_bytes() {
             fires: Vec::new(),
             failures: Vec::new(),
         };
-        let head = "0f000000 01000000 0200000000000000 0300000000000000";
+        let head = "0200000000000000 0300000000000000";
         let tail = "05000000 06000000 01 0100000000000000 67 0000000000000000 0000000000000000";
-        assert_frozen(op(FeedOp::Commit(commit)), &[head, NAMESPACE_HEX, FEED_HEX, &guard_hex.concat(), tail]);
+        let body = [head, NAMESPACE_HEX, FEED_HEX, &guard_hex.concat(), tail].concat();
+        assert_frozen(op(FeedOp::Commit(commit.clone())), &["0f000000 01000000", &body]);
+        assert_frozen(op(FeedOp::CommitUnlessRunning(commit)), &["0f000000 04000000", &body]);
     }
 }
 

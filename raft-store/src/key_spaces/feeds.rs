@@ -1,7 +1,7 @@
-//! The feed state of a shard: positions, deferred events and delivery ids.
+//! The feed state of a shard: positions, deferred events, delivery ids and last runs.
 
 use protocol::{
-    Revision,
+    ActivationId, Revision,
     feed::{DeliveryId, FeedId, FeedState},
     names::EntityName,
 };
@@ -30,6 +30,9 @@ key_space!(
     /// The index of `meta` at which a namespace last deleted a feed.
     FeedRemovals = 0x2f: EntityName => Revision,
     |key, out| out.rest(key.as_str()), |from| EntityName::new(from.rest()?).ok());
+key_space!(
+    /// The activations of the last fire that ran, for each feed that skips ticks meanwhile. From level 8.
+    LastRuns = 0x88: FeedId => Vec<ActivationId>, |key, out| { out.u128(key.0); }, |from| from.u128().map(FeedId));
 
 /// Prefix of the keys of `feed` in `space`.
 pub fn feed_prefix(space: u8, feed: FeedId) -> Vec<u8> {

@@ -73,6 +73,24 @@ fn one_line_schedules_a_function_and_the_list_shows_its_outcome() {
     assert_no_schedule(&api);
 }
 
+#[test]
+fn a_schedule_can_skip_its_ticks_until_the_last_run_and_its_retries_have_ended() {
+    let (node, user) = start(Options::default());
+    let api = node.api();
+    let schedule = "schedule: {cron: '* * * * * *', skip-if-running: true}";
+    deploy(&user, &format!("{schedule}, env: {{DB: down}}, annotations: {{retry: {{max: 1, backoff: 1h}}}}"));
+    let failed = wait_for_run(&api, |run| run["state"] == "retrying");
+    let count = |name: &str| api.get(&format!("/activations?name={name}&count=true")).json()["activations"].as_u64();
+    let fires = count("jobs.report.schedule").unwrap();
+    wait::until(TIMEOUT, "two more ticks", || count("jobs.report.schedule") >= Some(fires + 2));
+    assert!(user.fails(1, &["schedule", "run", "report"]).contains("the run was skipped"));
+    assert_eq!(count("jobs/report"), Some(1));
+    assert_eq!(api.get("/activationstats?type=trigger").expect(200)["total"]["errors"], 0);
+
+    user.ok(&["activation", "cancel", failed["id"].as_str().unwrap()]);
+    wait_for_run(&api, |run| run["state"] == "retrying" && run["id"] != failed["id"]);
+}
+
 mod slow {
     use std::fs;
 
@@ -89,11 +107,15 @@ mod slow {
             user.ok(&["export", folder, "--omit", "pauses"]);
             fs::read_to_string(user.home().join(folder).join("manifest.yaml")).unwrap()
         };
-        deploy(&user, "schedule: {cron: 0 0 1 1 *, timezone: Asia/Tokyo}, retries: 2, env: {DB: up}");
+        deploy(
+            &user,
+            "schedule: {cron: 0 0 1 1 *, timezone: Asia/Tokyo, skip-if-running: true}, retries: 2, env: {DB: up}",
+        );
         let before = listed(&api);
         user.ok(&["schedule", "pause", "report"]);
         let manifest = export("copy");
         assert!(manifest.contains("cannot hold the pause") && !manifest.contains("rules:"), "{manifest}");
+        assert!(manifest.contains("skip-if-running"), "{manifest}");
 
         user.ok(&["trigger", "update", "jobs.report.schedule", "-p", "trigger_payload", r#"{"full": true}"#]);
         let manifest = export("changed");

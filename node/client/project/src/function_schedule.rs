@@ -15,14 +15,29 @@ pub(crate) struct FunctionSchedule {
     /// In the standard dialect.
     pub cron: String,
     pub timezone: Option<String>,
+    pub skip_if_running: bool,
 }
 
 impl FunctionSchedule {
     /// The schedule whose alarm has exactly these `inputs`.
     pub fn of_alarm(inputs: &Map<String, Value>) -> Option<Self> {
         let text = |key: &str| inputs.get(key)?.as_str().map(str::to_owned);
-        let schedule = Self { cron: text("cron")?, timezone: text("timezone") };
+        let skip_if_running = inputs.contains_key("skipIfRunning");
+        let schedule = Self { cron: text("cron")?, timezone: text("timezone"), skip_if_running };
         (schedule.alarm_inputs() == *inputs).then_some(schedule)
+    }
+
+    /// The value of the key `schedule` in a manifest.
+    pub fn to_manifest(&self) -> Value {
+        if self.timezone.is_none() && !self.skip_if_running {
+            return json!(self.cron);
+        }
+        without_nulls([
+            ("cron", json!(self.cron)),
+            ("timezone", json!(self.timezone)),
+            ("skip-if-running", json!(self.skip_if_running.then_some(true))),
+        ])
+        .into()
     }
 
     /// The trigger and the rule that run `function`.
@@ -37,15 +52,19 @@ impl FunctionSchedule {
     }
 
     fn alarm_inputs(&self) -> Map<String, Value> {
-        let inputs = [
+        without_nulls([
             ("cron", json!(self.cron)),
             ("cronDialect", json!("standard")),
             ("includeTime", json!(true)),
+            ("skipIfRunning", json!(self.skip_if_running.then_some(true))),
             ("timezone", json!(self.timezone)),
             ("trigger_payload", json!({})),
-        ];
-        inputs.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.to_owned(), value)).collect()
+        ])
     }
+}
+
+fn without_nulls<const N: usize>(members: [(&str, Value); N]) -> Map<String, Value> {
+    members.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// The function whose `schedule` made the `trigger` with these `annotations`.

@@ -24,7 +24,7 @@ use crate::{
 use whisp_invoke::Invoker;
 use whisp_records::activations::record::annotated;
 
-/// How many of a schedule's newest tasks are searched for its last run.
+/// How many of a schedule's newest tasks or fires are searched for its last run.
 const RECENT_TASKS: usize = 50;
 /// How many of an app's unfinished tasks are searched for outdated runs.
 const MAX_UNFINISHED: u32 = 1000;
@@ -47,11 +47,7 @@ impl ScheduleRuns {
     pub async fn last(&self, schedule: &ScheduleSummary) -> Result<Option<ScheduleRun>, ProposeError> {
         let id = match &schedule.kind {
             ScheduleKind::App { app, process } => self.last_task(app, process).await?.map(|task| task.id),
-            ScheduleKind::Function => {
-                let which = Which { name: Some(schedule.name.clone()), ..Which::default() };
-                let fires = self.tasks.activations().summaries(&self.namespace, which, 0, 1).await?;
-                fires.first().map(|fire| fire.activation_id)
-            }
+            ScheduleKind::Function => self.last_fire(&schedule.name).await?,
         };
         let Some(id) = id else { return Ok(None) };
         self.get(schedule, id).await.map(Some)
@@ -71,6 +67,16 @@ impl ScheduleRuns {
         let tasks = self.tasks.tasks(&self.namespace, Some(app), Some(process), RECENT_TASKS).await?;
         // The ticks that were skipped during a task are newer than it, but must not hide its outcome.
         Ok(tasks.into_iter().max_by_key(|task| task.end.unwrap_or(u64::MAX)))
+    }
+
+    /// The ticks that were skipped during a run are newer than it, but must not hide its outcome.
+    async fn last_fire(&self, trigger: &str) -> Result<Option<ActivationId>, ProposeError> {
+        let which = Which { name: Some(trigger.to_owned()), ..Which::default() };
+        let mut fires = self.tasks.activations().summaries(&self.namespace, which.clone(), 0, 1).await?;
+        if fires.first().is_some_and(is_skipped) {
+            fires = self.tasks.activations().summaries(&self.namespace, which, 0, RECENT_TASKS).await?;
+        }
+        Ok(fires.iter().find(|fire| !is_skipped(fire)).or(fires.first()).map(|fire| fire.activation_id))
     }
 
     /// The worst outcome among the fire's rules.
@@ -154,6 +160,10 @@ impl ScheduleRuns {
         });
         try_join_all(cancellations).await.map(drop)
     }
+}
+
+fn is_skipped(record: &Activation) -> bool {
+    matches!(state_of(record), TaskState::Skipped)
 }
 
 fn without_record(id: ActivationId, state: RunState) -> ScheduleRun {

@@ -101,6 +101,8 @@ pub struct Terms {
     pub source: &'static dyn Source,
     /// Whether an event is refused while any active rule cannot run its action. Otherwise one that can is enough.
     pub needs_all_rules: bool,
+    /// See [`Source::skips_overlaps`].
+    pub skips_overlaps: bool,
 }
 
 /// What happens to the rules of a trigger that is deleted.

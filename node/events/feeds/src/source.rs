@@ -112,6 +112,11 @@ pub trait Source: Send + Sync {
         None
     }
 
+    /// Whether an event is skipped while the activations of the feed's last fire are unfinished.
+    fn skips_overlaps(&self, _config: &Value) -> bool {
+        false
+    }
+
     /// Whether the server keeps more and more for a feed that waits, so that [`Connector::can_wait`] must allow it.
     fn may_fill_server(&self) -> bool {
         false

@@ -232,7 +232,8 @@ impl Loaded {
     /// A source or a sender keeps an event that is refused, whereas a schedule that waited for one rule would cost the
     /// others their ticks.
     pub fn terms(&self) -> Terms {
-        Terms { source: self.source, needs_all_rules: !matches!(self.source.delivery(), Delivery::Schedule(_)) }
+        let needs_all_rules = !matches!(self.source.delivery(), Delivery::Schedule(_));
+        Terms { source: self.source, needs_all_rules, skips_overlaps: self.source.skips_overlaps(&self.feed.config) }
     }
 
     pub fn watch(&self) -> Option<Watch> {

@@ -9,7 +9,7 @@ use protocol::{
     kv::watch::Watch,
 };
 
-use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, ordering, records, refused_rules, watches};
+use super::{Batch, ID_RANGE_MS, accepted, dead_letters, fires, ordering, overlaps, records, refused_rules, watches};
 use crate::{
     apply::{self, State, after_prefix, scan_prefix},
     error::StoreError,
@@ -29,6 +29,12 @@ pub fn apply(state: &mut impl State, now_ms: u64, op: &FeedOp, batch: &mut Batch
             open(state, *feed, namespace, *seen, progress, Some(watch)).map(ShardReply::Feed)
         }
         FeedOp::Commit(proposed) => commit(state, now_ms, proposed, batch),
+        FeedOp::CommitUnlessRunning(proposed) => {
+            let adjusted = overlaps::without_overlaps(state, proposed)?;
+            let reply = commit(state, now_ms, &adjusted, batch)?;
+            overlaps::remember(state, &adjusted)?;
+            Ok(reply)
+        }
         FeedOp::Remove { feed, namespace, deleted } => remove(state, *feed, namespace, *deleted).map(ShardReply::Feed),
     }
 }
@@ -79,6 +85,7 @@ fn remove(
     let Some(stored) = apply::get::<FeedStates>(state, &feed)? else { return Ok(FeedReply::Removed) };
     apply::delete::<FeedStates>(state, &feed);
     watches::remove(state, namespace, feed)?;
+    overlaps::forget(state, feed)?;
     if stored.remaining > 0 {
         apply::delete::<DeferredEvents>(state, &feed);
     }

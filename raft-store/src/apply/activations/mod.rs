@@ -21,6 +21,7 @@ pub(crate) mod lookups;
 pub(crate) mod maps;
 pub(crate) mod ordering;
 mod output_sizes;
+mod overlaps;
 mod payload_sizes;
 pub(crate) mod payloads;
 pub(crate) mod purge;
@@ -289,7 +290,7 @@ fn session_of(op: &ShardOp) -> Option<SessionId> {
         ShardOp::Fire(fire) => Some(fire.trigger.session),
         ShardOp::AcceptStep(accept) => Some(accept.owner),
         ShardOp::Feed(op) => match &**op {
-            FeedOp::Commit(commit) => Some(commit.session),
+            FeedOp::Commit(commit) | FeedOp::CommitUnlessRunning(commit) => Some(commit.session),
             FeedOp::Open { .. } | FeedOp::OpenWatch { .. } | FeedOp::Remove { .. } => None,
         },
         ShardOp::AddUsage(add) => Some(add.session),

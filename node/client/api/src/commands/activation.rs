@@ -17,7 +17,7 @@ pub mod time;
 use std::time::Duration;
 
 use clap::Subcommand;
-use protocol::rule_log::REFUSED_RULES;
+use protocol::{rule_log::REFUSED_RULES, task::annotation::SKIPPED};
 use serde_json::{json, value::RawValue};
 
 use self::record::{Activation, strip_prefix};
@@ -237,6 +237,7 @@ fn print_list(activations: &[Activation]) -> Result<(), Error> {
         // The record of a trigger says nothing about the actions that it started.
         let (status, duration) = match activation.annotation("initTime") {
             _ if activation.annotation(REFUSED_RULES).is_some() => ("event dropped", "-".to_owned()),
+            _ if activation.end == 0 && activation.annotation(SKIPPED).is_some() => ("skipped", "-".to_owned()),
             _ if activation.end == 0 && activation.status_code == 0 => ("fired", "-".to_owned()),
             Some(_) => (activation.short_status(), format!("{duration} (cold)")),
             None => (activation.short_status(), duration),

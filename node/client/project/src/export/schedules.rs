@@ -1,7 +1,7 @@
 //! Exports the `schedule` of a function, and the schedules of an app, including those that no manifest declares yet.
 
 use protocol::annotations::FEED;
-use serde_json::{Value, json};
+use serde_json::Value;
 use whisp_client::commands::activation::time::duration;
 use whisp_cron::AppSchedule;
 use whisp_public_api::bodies::schedules::AppScheduleStatus;
@@ -30,11 +30,11 @@ impl Exporter<'_> {
         let alarm = self.host.get_brief("actions", &feed)?.found().unwrap_or_default();
         // The export as a trigger reports a feed that cannot be read.
         let Ok(Some(running)) = RunningFeed::read(self.host, &feed, &alarm, name) else { return Ok(false) };
-        let Some(FunctionSchedule { cron, timezone }) = FunctionSchedule::of_alarm(&running.inputs) else {
+        let Some(folded) = FunctionSchedule::of_alarm(&running.inputs) else {
             return Ok(false);
         };
         let Some(entry) = self.exported_action(&function) else { return Ok(false) };
-        entry.set("schedule", timezone.map_or(json!(cron), |zone| json!({ "cron": cron, "timezone": zone })));
+        entry.set("schedule", folded.to_manifest());
 
         if running.is_paused {
             self.lose_pause(&format!("action {function}"));

@@ -104,6 +104,7 @@ tables! {
     FUNCTION_SCHEDULE_KEYS "Function schedules" {
         "cron": Required(&Text), "A cron pattern such as `0 3 * * *`.";
         "timezone": Text, "The pattern's time zone, such as `Europe/Berlin`. The default is UTC.";
+        "skip-if-running": Boolean, "Skips a tick while the last run, with its retries, has not ended.";
     }
     APP_KEYS "Apps" {
         "source": Text, "The folder, executable, jar or zip file. The default is the manifest's folder.";

@@ -33,14 +33,16 @@ impl Reader<'_> {
         if matches!(entry.value.content, Content::Map(_)) {
             let fields = self.fields(Some(&entry.value), "a function's schedule", FUNCTION_SCHEDULE_KEYS);
             let cron = self.required(&fields, "cron", entry);
-            return Some(FunctionSchedule { timezone: self.string(fields.get("timezone")), cron: self.string(cron)? });
+            let timezone = self.string(fields.get("timezone"));
+            let skip_if_running = self.flag(fields.get("skip-if-running"));
+            return Some(FunctionSchedule { cron: self.string(cron)?, timezone, skip_if_running });
         }
         if entry.value.is_null() || entry.value.text().is_none() {
             self.error(&entry.at, "expected one cron pattern such as `0 3 * * *`, or `false`");
             return None;
         }
         let cron = self.string(Some(&entry.value)).filter(|text| plain_value(text).as_bool() != Some(false))?;
-        Some(FunctionSchedule { cron, timezone: None })
+        Some(FunctionSchedule { cron, timezone: None, skip_if_running: false })
     }
 
     pub(super) fn schedules(&mut self, node: Option<&Node>) -> Vec<AppSchedule> {

@@ -17,6 +17,7 @@ pub const ALARM: &[Parameter] = &[
     TIMEZONE,
     PAYLOAD,
     TIME,
+    SKIP,
     START,
     STOP,
     Parameter::optional("maxTriggers", "The number of fires after which the feed is disabled"),
@@ -24,7 +25,7 @@ pub const ALARM: &[Parameter] = &[
     Parameter::optional("strict", "Has no effect, because fires are never delayed to spread load"),
 ];
 pub const INTERVAL: &[Parameter] =
-    &[Parameter::required("minutes", "The interval in whole minutes"), TIMEZONE, PAYLOAD, TIME, START, STOP];
+    &[Parameter::required("minutes", "The interval in whole minutes"), TIMEZONE, PAYLOAD, TIME, SKIP, START, STOP];
 pub const ONCE: &[Parameter] = &[
     Parameter::required("date", "ISO 8601 or milliseconds since 1970"),
     TIMEZONE,
@@ -37,5 +38,6 @@ const TIMEZONE: Parameter = Parameter::optional("timezone", "An IANA time zone; 
 const PAYLOAD: Parameter = Parameter::optional("trigger_payload", "The object that the trigger is fired with");
 const TIME: Parameter =
     Parameter::optional("includeTime", "true adds the planned time to the payload, as scheduledTime");
+const SKIP: Parameter = Parameter::optional("skipIfRunning", "true skips a tick while the last run has not ended");
 const START: Parameter = Parameter::optional("startDate", "The earliest fire: ISO 8601 or milliseconds since 1970");
 const STOP: Parameter = Parameter::optional("stopDate", "The latest fire: ISO 8601 or milliseconds since 1970");

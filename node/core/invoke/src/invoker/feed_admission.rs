@@ -241,7 +241,8 @@ impl Invoker {
                 }
             }
         }
-        Ok(FeedBatch { invoker: self.clone(), template, records, counts, turn, _permits: permits })
+        let skips_overlaps = terms.skips_overlaps;
+        Ok(FeedBatch { invoker: self.clone(), template, records, counts, skips_overlaps, turn, _permits: permits })
     }
 
     /// A fire of `trigger` with an empty payload and the worst case of each rule, and those rules in the same order.

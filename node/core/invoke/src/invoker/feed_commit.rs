@@ -43,6 +43,7 @@ pub(super) struct FeedBatch {
     pub template: Firing,
     pub records: Vec<FeedRecord>,
     pub counts: Counts,
+    pub skips_overlaps: bool,
     pub turn: FeedTurn,
     pub _permits: Vec<Permit>,
 }
@@ -58,6 +59,8 @@ pub(super) struct FeedDraft {
     pub fires: Vec<Fire>,
     pub failures: Vec<Finish>,
     pub work: Vec<ActionCall>,
+    /// Whether the shard skips a fire while the feed's last run lasts.
+    pub skips_overlaps: bool,
 }
 
 /// Drafts a commit for a session. It owns the batch, whose permits are thus held until the commit ends.
@@ -83,7 +86,7 @@ impl Admitted for FeedBatch {
 
 impl FeedBatch {
     fn draft(&self, session: SessionId) -> FeedDraft {
-        let mut draft = FeedDraft::default();
+        let mut draft = FeedDraft { skips_overlaps: self.skips_overlaps, ..FeedDraft::default() };
         for (id, record) in ordered_ids(self.records.len()).into_iter().zip(&self.records) {
             match record {
                 FeedRecord::Failure(text) => draft.failures.push(self.failed_record(id, text, session)),
@@ -146,7 +149,7 @@ impl Invoker {
         let session = backlog.session().ok_or_else(|| unavailable(messages::NO_LEADER))?;
         let shard = context.groups.shard_of(&namespace);
 
-        let FeedDraft { fires, failures, work } = drafter(session.id);
+        let FeedDraft { fires, failures, work, skips_overlaps } = drafter(session.id);
         let claimed: Vec<_> = work.into_iter().map(|work| (without_arguments(&work), backlog.claim(&work))).collect();
         let records = || fires.iter().map(|fire| &fire.trigger).chain(&failures);
         let first = records().map(|finish| finish.record.activation_id).min();
@@ -155,13 +158,22 @@ impl Invoker {
             fires.iter().flat_map(|fire| &fire.activations).map(|new| new.if_lost.activation_id).collect();
         let fire_count = fires.len();
         let commit = FeedCommit { session: session.id, namespace, change, fires, failures };
-        let settle = backlog.settle_feed(shard, ShardOp::Feed(Arc::new(FeedOp::Commit(commit))), first_record);
+        let op = if skips_overlaps { FeedOp::CommitUnlessRunning(commit) } else { FeedOp::Commit(commit) };
+        let settle = backlog.settle_feed(shard, ShardOp::Feed(Arc::new(op)), first_record);
         let Some(Settled { reply, may_have_work }) = backlog.while_in(&session, Box::pin(settle)).await else {
             return Err(unavailable(messages::NOT_CONFIRMED));
         };
         if may_have_work {
-            // Work that is not in the shard after all is dropped when its payload is read.
-            backlog.enqueue_all(claimed);
+            // Work that is not in the shard after all is dropped when its payload is read. By then it has a container, so
+            // each skipped tick would start one beside the last run.
+            let mut accepted = Vec::with_capacity(claimed.len());
+            for (work, owned) in claimed {
+                let id = work.activation_id;
+                if !skips_overlaps || !matches!(context.groups.accepted_work(shard, id).await, Ok(None)) {
+                    accepted.push((work, owned));
+                }
+            }
+            backlog.enqueue_all(accepted);
             turn.end(fire_count, activations).await;
         }
         match reply {

@@ -1,6 +1,6 @@
 //! From the parameters of a CREATE or UPDATE to the feed that is stored.
 
-use protocol::feed::FeedId;
+use protocol::{feed::FeedId, level::FeatureLevel};
 use serde_json::Value;
 
 use super::{Call, Failure};
@@ -39,6 +39,10 @@ impl Call<'_> {
         };
         let Configured { with_values: config, with_references } =
             secrets::configure(self.source, &request, &given, references)?;
+        if self.source.skips_overlaps(&config) {
+            let allowed = self.context.groups.require_level(FeatureLevel::V8, "Skipping overlapping runs needs");
+            allowed.map_err(|error| Failure::Refused(error.to_string()))?;
+        }
         let text = with_references.to_string();
         if text.len() > MAX_CONFIG {
             return Err(Failure::Refused(format!("the feed's parameters exceed {MAX_CONFIG} bytes")));

@@ -29,8 +29,10 @@ const NEXT_FIRES: usize = 3;
 /// The option that adds [`SCHEDULED_TIME`] to each payload.
 const INCLUDE_TIME: &str = "includeTime";
 const SCHEDULED_TIME: &str = "scheduledTime";
+/// The option that skips a tick while the last run lasts.
+const SKIP_IF_RUNNING: &str = "skipIfRunning";
 
-/// Its configuration is `{"payload": object, "timing": Timing}`, with `"includeTime": true` if that is set.
+/// Its configuration is `{"payload": object, "timing": Timing}`, with `true` for each of those options that is set.
 pub struct Alarms;
 
 impl Source for Alarms {
@@ -68,13 +70,17 @@ impl Source for Alarms {
             (None, None) => json!({ "payload": "" }),
         };
         let mut config = json!({ "payload": payload, "timing": timing });
-        if parameters::include_time(request)?.unwrap_or_else(|| kept.is_some_and(includes_time)) {
+        if parameters::switch(request, INCLUDE_TIME)?.unwrap_or_else(|| kept.is_some_and(includes_time)) {
             config[INCLUDE_TIME] = true.into();
             if payload_at(&config, request.now_ms).as_str().len() > MAX_PAYLOAD {
                 return Err(Invalid(format!(
                     "trigger_payload and its time must not be larger than {MAX_PAYLOAD} bytes"
                 )));
             }
+        }
+        let skipped_before = kept.is_some_and(|current| self.skips_overlaps(current));
+        if parameters::switch(request, SKIP_IF_RUNNING)?.unwrap_or(skipped_before) {
+            config[SKIP_IF_RUNNING] = true.into();
         }
         Ok(config)
     }
@@ -85,6 +91,7 @@ impl Source for Alarms {
             ("namespace", json!(feed.trigger.path.namespace.as_str())),
             ("payload", feed.config["payload"].clone()),
             (INCLUDE_TIME, feed.config[INCLUDE_TIME].clone()),
+            (SKIP_IF_RUNNING, feed.config[SKIP_IF_RUNNING].clone()),
         ];
         if let Ok(timing) = timing_of(&feed.config) {
             let zone = timing.kind.zone();
@@ -143,6 +150,10 @@ impl Source for Alarms {
             Timing { kind: Kind::Cron { max_fires, .. }, stop: None, .. } => max_fires,
             _ => None,
         }
+    }
+
+    fn skips_overlaps(&self, config: &Value) -> bool {
+        config[SKIP_IF_RUNNING] == true
     }
 }
 

@@ -8,11 +8,12 @@ use protocol::{
         DELIVERY_WINDOW, DeliveryId, FeedChange, FeedCommit, FeedId, FeedOp, FeedReply, FeedState, Guard, Progress,
     },
     level::FeatureLevel,
-    work::{Fire, NewWork},
+    task::annotation::SKIPPED,
+    work::{Advance, Fire, NewWork, Step},
 };
 
 use super::*;
-use crate::key_spaces::{DeferredEvents, Deliveries, DeliveryRing, FeedStates};
+use crate::key_spaces::{DeferredEvents, Deliveries, DeliveryRing, FeedStates, LastRuns};
 
 const ME: SessionId = SessionId { node: NodeId(1), incarnation: 1 };
 const FEED: FeedId = FeedId(u128::MAX);
@@ -193,6 +194,51 @@ fn delivery_ids_are_remembered_within_the_window_and_removed_with_the_feed() {
     assert_eq!(shard.run(&op(other)), committed(4));
     shard.run(&remove(FEED, 5));
     assert_eq!([Deliveries::NUMBER, DeliveryRing::NUMBER].map(|space| keys_in(&shard, space)), [1, 1]);
+}
+
+fn unless_running(guard: Guard, fires: &[u64]) -> ShardOp {
+    ShardOp::Feed(Arc::new(FeedOp::CommitUnlessRunning(proposal(guard, fires, u32::MAX))))
+}
+
+/// Whether the fire `n` was skipped. Otherwise it has accepted its activation.
+#[track_caller]
+fn was_skipped(shard: &Shard, n: u64) -> bool {
+    let is_skipped = shard.record(id(n)).unwrap().record.annotations.get(SKIPPED).is_some();
+    assert_eq!(shard.unfinished(id(n + RULE)).is_none(), is_skipped);
+    is_skipped
+}
+
+#[test]
+fn a_tick_is_skipped_until_the_last_run_and_its_steps_have_ended() {
+    let mut shard = opened();
+    let first = unless_running(at(0, 2), &[1, 2]);
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V7));
+    assert_inert(&mut shard, &first, ShardReply::LevelTooLow);
+    shard.run(&ShardOp::RaiseLevel(FeatureLevel::V8));
+    assert_inert(&mut shard, &unless_running(at(9, 9), &[9]), ShardReply::Feed(FeedReply::Conflict));
+
+    assert_eq!(shard.run(&first), committed(1));
+    assert_eq!([1, 2].map(|n| was_skipped(&shard, n)), [false, true]);
+    assert_inert(&mut shard, &first, committed(1));
+
+    // The activation is a flow, and its first step replaces it.
+    let (flow, step) = (id(1 + RULE), id(100));
+    let work = NewWork { work: vec![1], if_lost: record(step), started: true };
+    let next = Some(Step { work, enclosing: vec![record(flow)] });
+    let advance = Advance { session: ME, current: flow, finished: Vec::new(), next };
+    assert_eq!(shard.run(&ShardOp::Advance(Arc::new(advance))), ShardReply::Advanced);
+    shard.run(&unless_running(Guard::Delivery(None), &[3]));
+    assert!(was_skipped(&shard, 3));
+
+    shard.run(&finish(step, ME, true));
+    let last = unless_running(at(1, 4), &[4]);
+    shard.run(&last);
+    assert!(!was_skipped(&shard, 4));
+    assert_eq!((stored(&shard).position.as_str(), keys_in(&shard, LastRuns::NUMBER)), ("4", 1));
+
+    shard.run(&remove(FEED, 5));
+    assert_inert(&mut shard, &last, committed(1));
+    assert_eq!(keys_in(&shard, LastRuns::NUMBER), 0);
 }
 
 proptest! {

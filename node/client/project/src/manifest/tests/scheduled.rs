@@ -41,6 +41,7 @@ fn mistakes_are_reported() {
         ("schedule: {timezone: UTC}", "`cron`"),
         ("schedule: {cron: '@daily', timeZone: UTC}", "did you mean `timezone`"),
         ("schedule: {cron: '@daily', timezone: Berlin}", "IANA name"),
+        ("schedule: {cron: '@daily', skip-if-running: often}", "`true` or `false`"),
         ("retries: 101", "from 0 to 100"),
         ("retries: 1, annotations: {retry: {max: 2}}", "remove one"),
         ("env: {A-B: 1}", "a variable's name"),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use whisp_cron::{CronDialect, shorten};
 
 use super::{
-    INCLUDE_TIME,
+    INCLUDE_TIME, SKIP_IF_RUNNING,
     date::Date,
     timing::{DeleteAfterFire, Kind, MINUTE_MS, Ticks, Timing, compile},
 };
@@ -79,7 +79,7 @@ pub(super) fn create(request: &Request<'_>, replaces: Option<&Timing>) -> Result
 
 /// The stored kind decides which parameters apply, whichever of the three actions is invoked.
 pub(super) fn update(request: &Request<'_>, mut timing: Timing) -> Result<Timing, Invalid> {
-    let mut is_updated = include_time(request)?.is_some();
+    let mut is_updated = switch(request, INCLUDE_TIME)?.is_some() || switch(request, SKIP_IF_RUNNING)?.is_some();
     let mut changed = |name| given(request, name).inspect(|_| is_updated = true);
     let mut new_strict = None;
     changed("trigger_payload");
@@ -176,9 +176,9 @@ pub(super) fn payload(request: &Request<'_>) -> Result<Option<Value>, Invalid> {
     Ok(Some(payload))
 }
 
-pub(super) fn include_time(request: &Request<'_>) -> Result<Option<bool>, Invalid> {
-    let Some(value) = request.parameters.get(INCLUDE_TIME).filter(|value| !value.is_null()) else { return Ok(None) };
-    text(value).parse().map(Some).map_err(|_| invalid("includeTime parameter must be one of [false, true]."))
+pub(super) fn switch(request: &Request<'_>, name: &str) -> Result<Option<bool>, Invalid> {
+    let Some(value) = request.parameters.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
+    text(value).parse().map(Some).map_err(|_| Invalid(format!("{name} parameter must be one of [false, true].")))
 }
 
 /// The parameter `name`, unless it is falsy in JavaScript.

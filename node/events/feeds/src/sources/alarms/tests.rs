@@ -257,6 +257,22 @@ fn a_late_tick_has_its_planned_time_until_that_option_is_unset() {
 }
 
 #[test]
+fn skipping_stays_until_it_is_unset_or_a_replacement_omits_it() {
+    let skips = |feed: &Feed| (Alarms.skips_overlaps(&feed.config), read(feed)["skipIfRunning"] == true);
+    let plain = create("alarm", json!({ "cron": "@daily" }));
+    let skipping = update(&plain, json!({ "skipIfRunning": true })).unwrap();
+    assert_eq!([&plain, &skipping].map(skips), [(false, false), (true, true)]);
+    for (parameters, expected) in [
+        (json!({ "cron": "@hourly" }), true),
+        (json!({ "skipIfRunning": false }), false),
+        (json!({ "cron": "@daily", "replace": true }), false),
+    ] {
+        assert_eq!(skips(&update(&skipping, parameters).unwrap()), (expected, expected));
+    }
+    assert!(update(&plain, json!({ "skipIfRunning": "maybe" })).is_err_and(|it| it.starts_with("skipIfRunning")));
+}
+
+#[test]
 fn a_long_outage_fires_only_the_latest_tick() {
     let fire = Event::Fire(json!({ "payload": "" }).into());
     let feed = create("alarm", json!({ "cron": "* * * * *" }));

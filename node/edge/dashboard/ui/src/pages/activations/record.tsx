@@ -29,6 +29,7 @@ export function statusOf(record: ActivationSummary | Activation): { label: strin
   const isCutOff = http < 400 && found?.tone !== 'success';
   if (requestOf(record) && found && !isCutOff) return { label: `HTTP ${http}`, tone: found.tone };
   if (!isTrigger(record)) return found ?? { label: 'Unknown', tone: 'neutral' };
+  if (annotation(record, 'skipped') === true) return { label: 'Skipped', tone: 'neutral' };
   if (annotation(record, 'refusedRules') !== undefined && found?.tone === 'success') {
     return { label: 'Event dropped', tone: 'danger' };
   }
