@@ -73,7 +73,7 @@ pub struct FeedCommit {
 pub struct FeedChange {
     pub feed: FeedId,
     pub guard: Guard,
-    /// Events consumed, including those of a trigger without active rules.
+    /// Events consumed, including those that ran nothing.
     pub events: u32,
     /// How many of [`FeedCommit::failures`] are gaps.
     pub gaps: u32,
