@@ -25,7 +25,7 @@ SITE_PACKAGES = ROOT / "lib" / VERSIONED_NAME / "site-packages"
 # Nodes of release 0.3.0 put this directory on PYTHONPATH, and its `bin` on PATH.
 LEGACY_PACKAGES = ROOT.parent / ".whisp-packages"
 
-# Puts the stock libraries and the state client after the environment's own packages.
+# Puts the stock libraries and Whisp's clients after the environment's own packages.
 NODE_LIBRARIES = f"""import os, sys; sys.path.extend(filter(None, [os.environ.get("__WHISP_LIBRARIES")]))
 {Path(__file__).with_name("python")}
 """

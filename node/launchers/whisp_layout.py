@@ -81,7 +81,7 @@ def set_search_path(root: str, directory: str, pinned: frozenset[str], launchers
     """Sets `sys.path` for the action in `directory`, which is `root` or its subdirectory.
 
     The order is: the action, PYTHONPATH, its virtualenv, its requirements, the standard library, its build's
-    environment, the stock libraries, the host's packages, and the state client, which is among the `launchers`. Modules
+    environment, the stock libraries, the host's packages, and Whisp's clients, which are among the `launchers`. Modules
     that are already loaded give way to the action's, except those in `pinned`.
     """
     given, standard, host = split_search_path(sys.path)

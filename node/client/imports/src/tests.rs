@@ -75,10 +75,10 @@ fn a_function_that_needs_nothing_from_its_project_has_no_upload() {
     let project = Project::new(
         r#"package.json: {"dependencies": {"zod": "3"}}
         requirements.txt: httpx
-        a.js: require('fs'); require('node:test'); require('openwhisk'); require('@whisp/state')
+        a.js: require('fs'); require('node:test'); require('openwhisk'); require('@whisp/state'); require('@whisp/functions')
         b.ts: import { state } from '@whisp/state'; import type { T } from './types'; import { Z } from 'zod'; let z: Z = state
         types.ts: export type T = 1
-        c.py: import json, requests, whisp_state
+        c.py: import json, requests, whisp_state, whisp_functions
         own/package.json: {"dependencies": {"ms": "2"}}
         own/index.js: require('ms'); require('./near')
         own/near.js:

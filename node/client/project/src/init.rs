@@ -56,9 +56,9 @@ enum Template {
 type File = (&'static str, &'static str);
 
 /// The in-memory state clients for tests, and the types of the real one.
-const NODEJS_STATE: File = ("tests/whisp-state.cjs", include_str!("../templates/state/whisp-state.cjs"));
-const PYTHON_STATE: File = ("tests/whisp_state.py", include_str!("../templates/state/whisp_state.py"));
-const STATE_TYPES: File = ("whisp-state.d.ts", include_str!("../../../launchers/state/whisp-state.d.ts"));
+const NODEJS_STATE: File = ("tests/whisp-state.cjs", include_str!("../templates/fakes/whisp-state.cjs"));
+const PYTHON_STATE: File = ("tests/whisp_state.py", include_str!("../templates/fakes/whisp_state.py"));
+const STATE_TYPES: File = ("whisp-state.d.ts", include_str!("../../../launchers/clients/whisp-state.d.ts"));
 
 /// The files in a template's directory, and those that it shares with others.
 macro_rules! files {

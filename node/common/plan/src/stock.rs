@@ -1,7 +1,7 @@
 //! The modules that a function can import without listing them.
 
-pub const NODE_STATE_CLIENT: &str = "@whisp/state";
-const PYTHON_STATE_CLIENT: &str = "whisp_state";
+pub const NODE_CLIENTS: [&str; 2] = ["@whisp/state", "@whisp/functions"];
+const PYTHON_CLIENTS: [&str; 3] = ["whisp_state", "whisp_functions", "whisp_connections"];
 
 /// The packages that OpenWhisk's images install by name. Their dependencies are installed too.
 pub const NODE_PACKAGES: [&str; 5] = ["express", "openwhisk", "redis", "serialize-error", "uuid"];
@@ -20,7 +20,7 @@ const PYTHON_PACKAGES: [(&str, &str); 6] = [
 ];
 
 pub fn is_python_module(module: &str) -> bool {
-    module == PYTHON_STATE_CLIENT || PYTHON_IMPORTS.split(',').any(|name| name == module)
+    PYTHON_CLIENTS.contains(&module) || PYTHON_IMPORTS.split(',').any(|name| name == module)
 }
 
 pub fn python_package_of(module: &str) -> Option<&'static str> {

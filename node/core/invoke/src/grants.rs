@@ -16,6 +16,8 @@ use whisp_records::logs::mask::{APPS_TOKEN, STATE_TOKEN};
 
 const URL: &str = "__OW_STATE_URL";
 const APPS_URL: &str = "__OW_APPS_URL";
+/// Unlike `__OW_API_HOST`, it is never the public URL, so the client for functions needs no TLS.
+const FUNCTIONS_URL: &str = "__OW_FUNCTIONS_URL";
 /// The path of `__OW_APPS_URL`.
 pub const APPS_PATH: &str = "/.whisp/apps";
 /// The base URL of `@adobe/aio-lib-state`.
@@ -81,6 +83,10 @@ impl Grants {
             let url = format!("http://{}{APPS_PATH}", self.address);
             env.retain(|(name, _)| name != APPS_URL && name != APPS_TOKEN);
             env.extend([(APPS_URL.to_owned(), url), (APPS_TOKEN.to_owned(), token.clone())]);
+        }
+        if action.provides_api_key {
+            env.retain(|(name, _)| name != FUNCTIONS_URL);
+            env.push((FUNCTIONS_URL.to_owned(), format!("http://{}/api/v1/namespaces", self.address)));
         }
         if action.provides_api_key && env.iter().all(|(name, _)| name != ADOBE_ENDPOINT) {
             // That client sends the API key, so only its URL can tell which container writes.

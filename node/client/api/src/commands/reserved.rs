@@ -1,11 +1,12 @@
 //! The variables that a node sets, in place of any value that a user has given them.
 
-const OF_ALL_CONTAINERS: [&str; 8] = [
+const OF_ALL_CONTAINERS: [&str; 9] = [
     "__OW_ACTION_NAME",
     "__OW_ACTION_VERSION",
     "__OW_ACTIVATION_ID",
     "__OW_APPS_TOKEN",
     "__OW_APPS_URL",
+    "__OW_FUNCTIONS_URL",
     "__OW_NAMESPACE",
     "__OW_STATE_TOKEN",
     "__OW_STATE_URL",

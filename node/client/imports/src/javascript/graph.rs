@@ -210,7 +210,7 @@ impl<'a> Search<'a> {
     fn follow_package(&mut self, site: &Site<'_>, name: &str, subpath: &str) -> Result<(), String> {
         let is_bundled =
             |folder: &PathBuf| site.file.starts_with(folder) && folder.join("node_modules").join(name).exists();
-        if name == stock::NODE_STATE_CLIENT || self.bundled.as_ref().is_some_and(is_bundled) {
+        if stock::NODE_CLIENTS.contains(&name) || self.bundled.as_ref().is_some_and(is_bundled) {
             return Ok(());
         }
         let Some(package) = self.local_package(site, name)? else { return self.require_package(site, name) };

@@ -1,4 +1,4 @@
-//! What code can import without installing it: the state clients, and the contents of a sandbox's `/node_modules`.
+//! What code can import without installing it: Whisp's clients, and the contents of a sandbox's `/node_modules`.
 
 use std::{
     ffi::OsString,
@@ -10,18 +10,32 @@ use std::{
 /// The directory among the launchers that is on Python's search path. `whisp_layout.py` and `build.py` name it too.
 pub(super) const PYTHON_PATH: &str = "python";
 
+const NODE_CONNECTIONS: &str = include_str!("../../../../../launchers/clients/whisp-connections.cjs");
+const PYTHON_LOADER: &str = include_str!("../../../../../launchers/client_loader.py");
+
 /// Paths among the launchers, and contents.
-pub(super) const FILES: [(&str, &str); 4] = [
-    ("node_modules/@whisp/state/index.js", include_str!("../../../../../launchers/state/whisp-state.cjs")),
+pub(super) const FILES: [(&str, &str); 12] = [
+    ("node_modules/@whisp/state/index.js", include_str!("../../../../../launchers/clients/whisp-state.cjs")),
+    ("node_modules/@whisp/state/whisp-connections.cjs", NODE_CONNECTIONS),
     ("node_modules/@whisp/state/package.json", r#"{"name": "@whisp/state", "type": "commonjs", "main": "index.js"}"#),
-    ("python/whisp_state.py", include_str!("../../../../../launchers/state_loader.py")),
-    ("python-client/whisp_state.py", include_str!("../../../../../launchers/state/whisp_state.py")),
+    ("node_modules/@whisp/functions/index.js", include_str!("../../../../../launchers/clients/whisp-functions.cjs")),
+    ("node_modules/@whisp/functions/whisp-connections.cjs", NODE_CONNECTIONS),
+    (
+        "node_modules/@whisp/functions/package.json",
+        r#"{"name": "@whisp/functions", "type": "commonjs", "main": "index.js"}"#,
+    ),
+    ("python/whisp_state.py", PYTHON_LOADER),
+    ("python/whisp_functions.py", PYTHON_LOADER),
+    ("python/whisp_connections.py", PYTHON_LOADER),
+    ("python-client/whisp_state.py", include_str!("../../../../../launchers/clients/whisp_state.py")),
+    ("python-client/whisp_functions.py", include_str!("../../../../../launchers/clients/whisp_functions.py")),
+    ("python-client/whisp_connections.py", include_str!("../../../../../launchers/clients/whisp_connections.py")),
 ];
 
-/// Links the stock `packages` beside the state client.
+/// Links the stock `packages` beside the clients.
 ///
 /// `import` ignores `NODE_PATH`, so both must be in the one directory that sandboxes have as `/node_modules`. The
-/// runtimes directory cannot hold the client, because it may be empty, read-only or shared with another release. A link
+/// runtimes directory cannot hold the clients, because it may be empty, read-only or shared with another release. A link
 /// resolves only in a sandbox, and only once its package is installed.
 pub(super) fn link_stock_packages(launchers: &Path, packages: impl IntoIterator<Item = OsString>) -> io::Result<()> {
     let (directory, stock) = (launchers.join("node_modules"), Path::new("../libraries/nodejs/node_modules"));

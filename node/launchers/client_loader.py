@@ -1,4 +1,4 @@
-"""Is imported as `whisp_state`, and replaces itself with the user's module of that name, or else with Whisp's client.
+"""Is imported under a client's name, and replaces itself with the user's module of that name, or else with Whisp's.
 
 A server finds this file through PYTHONPATH, which precedes the packages of its virtual environment. Must run on
 Python 3.8.
@@ -14,7 +14,7 @@ others = [path for path in sys.path if os.path.realpath(path) != here]
 client = os.path.join(os.path.dirname(here), "python-client")
 spec = PathFinder.find_spec(__name__, others) or PathFinder.find_spec(__name__, [client])
 if spec is None:
-    raise ModuleNotFoundError(f"The state client is missing from {client}", name=__name__)
+    raise ModuleNotFoundError(f"{__name__} is missing from {client}", name=__name__)
 module = sys.modules[__name__] = module_from_spec(spec)
 if spec.loader is not None:
     spec.loader.exec_module(module)

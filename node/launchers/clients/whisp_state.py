@@ -5,7 +5,7 @@
     state.put("greeting", "hello", ttl=3600)
     state.get("greeting")
 
-This file has no dependencies, so that it can be copied into an image or an archive. Must run on Python 3.8.
+It needs only `whisp_connections.py`, so that both can be copied into an image or an archive. Must run on Python 3.8.
 """
 
 from __future__ import annotations
@@ -13,14 +13,13 @@ from __future__ import annotations
 import base64
 import json
 import os
-import random
 import re
-import socket
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from typing import Any, Literal, NamedTuple, TypedDict, TypeVar
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
+
+from whisp_connections import Pool, Reply, attempts, error_text, header, jitter
 
 __all__ = ["BatchResult", "ConditionFailedError", "Entry", "Operation", "State", "StateError", "state"]
 
@@ -34,13 +33,8 @@ _NEVER_MS = 253_370_764_800_000
 _MAX_BODY_BYTES = 2 << 20
 
 _ATTEMPT_TIMEOUT_SECONDS = 10
-# The first retry is immediate, because its usual cause is a connection that the node closed while it was idle.
-_RETRY_DELAYS_SECONDS = (0, 0.1, 0.4, 1, 2)
-# No retry starts later. A paused container must not repeat a write whose idempotency key the node has forgotten.
-_RETRY_WINDOW_SECONDS = 20
 _UPDATE_ATTEMPTS = 50
 _MAX_UPDATE_DELAY_SECONDS = 0.25
-_MAX_IDLE_CONNECTIONS = 64
 
 _NO_ACCESS = (
     "This code has no access to state, because __OW_STATE_URL or __OW_STATE_TOKEN is not set. Either the action has "
@@ -51,9 +45,6 @@ _NO_ACCESS = (
 # No condition. None is refused, so that the ETag of an absent key cannot make a write unconditional.
 _UNSET: Any = object()
 _WIRE_NAMES = {"if_match": "ifMatch", "if_none_match": "ifNoneMatch"}
-
-# Leaves the sequence of a program that seeds `random` alone, and differs between forked processes.
-_jitter = random.SystemRandom()
 
 _T = TypeVar("_T")
 
@@ -136,8 +127,8 @@ class State:
         reply = _request("GET", _path(key))
         if reply.status == 404:
             return None
-        expires_ms = int(_header(reply.head, "x-key-expires-ms"))
-        return Entry(reply.body, _header(reply.head, "etag"), expires_ms / 1000 if expires_ms < _NEVER_MS else None)
+        expires_ms = int(header(reply.head, "x-key-expires-ms"))
+        return Entry(reply.body, header(reply.head, "etag"), expires_ms / 1000 if expires_ms < _NEVER_MS else None)
 
     def put(
         self,
@@ -150,7 +141,7 @@ class State:
     ) -> str:
         """Returns the new ETag."""
         reply = _request("PUT", f"{_path(key)}?ttl={_ttl(ttl)}", _condition(if_match, if_none_match), _bytes(value))
-        return _header(reply.head, "etag")
+        return header(reply.head, "etag")
 
     def put_json(
         self, key: str, value: object, *, ttl: int | None = None, if_match: str = _UNSET, if_none_match: str = _UNSET
@@ -191,7 +182,7 @@ class State:
             except ConditionFailedError:
                 if attempt == _UPDATE_ATTEMPTS:
                     raise
-            time.sleep(_jitter.uniform(0, min(2**attempt / 1000, _MAX_UPDATE_DELAY_SECONDS)))
+            time.sleep(jitter.uniform(0, min(2**attempt / 1000, _MAX_UPDATE_DELAY_SECONDS)))
 
     def list(self, prefix: str = "") -> Iterator[str]:
         """Yields the keys that begin with `prefix`, in order. They are read page by page, so this is no snapshot."""
@@ -289,36 +280,21 @@ def _encode_operation(operation: Operation) -> dict[str, object]:
     return encoded
 
 
-class _Reply(NamedTuple):
-    status: int
-    head: str
-    """In lower case. Each line ends in CRLF."""
-    body: bytes
-
-
-def _header(head: str, name: str) -> str:
-    """Returns the empty string if the header is absent."""
-    return head.partition(f"\r\n{name}:")[2].partition("\r\n")[0].strip()
-
-
-def _parse(reply: _Reply) -> Any:
+def _parse(reply: Reply) -> Any:
     if reply.status != 200:
         raise _refusal(reply, in_doubt=False)
     return json.loads(reply.body)
 
 
-def _refusal(reply: _Reply, *, in_doubt: bool) -> StateError:
-    try:
-        message = json.loads(reply.body)["error"]
-    except (ValueError, KeyError, TypeError):
-        message = f"The state request failed with the status {reply.status}."
+def _refusal(reply: Reply, *, in_doubt: bool) -> StateError:
+    message = error_text(reply)
     return ConditionFailedError(message, 412) if reply.status == 412 else StateError(message, reply.status, in_doubt)
 
 
 # ---- requests --------------------------------------------------------------------------------------------------
 
 
-def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> _Reply:
+def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> Reply:
     """Returns a success, or a 404 to GET or DELETE.
 
     Retries after a 503 or a lost connection. All attempts of a write have the same idempotency key.
@@ -327,10 +303,11 @@ def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> 
     url, token = os.environ.get("__OW_STATE_URL"), os.environ.get("__OW_STATE_TOKEN")
     if not url or not token:
         raise StateError(_NO_ACCESS)
+    if not url.startswith("http://"):
+        raise StateError(f"__OW_STATE_URL must begin with http://, but is '{url}'.")
     pool = _pool
-    # A forked process must not use its parent's connections or writers.
-    if pool is None or pool.url != url or pool.pid != os.getpid():
-        pool = _pool = _Pool(url)
+    if pool is None or not pool.serves(url):
+        pool = _pool = _WriterPool(url)
     is_write = method != "GET"
     head = f"{method} {pool.path}{target} HTTP/1.1\r\nhost: {pool.host}\r\nauthorization: Bearer {token}\r\n{headers}"
     writer: _Writer | None = None
@@ -342,8 +319,7 @@ def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> 
         head += f"content-length: {len(body)}\r\n"
     message = f"{head}\r\n".encode() + body
 
-    deadline = time.monotonic() + _RETRY_WINDOW_SECONDS
-    for attempt, delay in enumerate((*_RETRY_DELAYS_SECONDS, None)):
+    for attempt in attempts():
         try:
             reply = pool.send(message)
         except OSError as error:
@@ -360,10 +336,6 @@ def _request(method: str, target: str, headers: str = "", body: bytes = b"") -> 
             # 408 precedes the close of a connection that was idle.
             if status not in (503, 408):
                 break
-        if delay:
-            time.sleep(delay * _jitter.uniform(0.75, 1.25))
-        if time.monotonic() > deadline:
-            break
     raise failure
 
 
@@ -375,46 +347,12 @@ class _Writer(NamedTuple):
     """Of its next write."""
 
 
-class _Pool:
-    """One process's connections to a node, and its writers. It needs no lock, because `pop` and `append` are atomic."""
+class _WriterPool(Pool):
+    """Also has the writers, which a forked process must not share with its parent either."""
 
     def __init__(self, url: str) -> None:
-        self.idle: list[socket.socket] = []
+        super().__init__(url, _ATTEMPT_TIMEOUT_SECONDS)
         self.idle_writers: list[_Writer] = []
-        parts = urlsplit(url)
-        if parts.scheme != "http" or not parts.hostname:
-            raise StateError(f"__OW_STATE_URL must begin with http://, but is '{url}'.")
-        self.url = url
-        self.pid = os.getpid()
-        self.host = parts.netloc
-        self.path = parts.path.rstrip("/")
-        self.address = (parts.hostname, parts.port or 80)
-
-    def __del__(self) -> None:
-        self.close_idle()
-
-    def close_idle(self) -> None:
-        with suppress(IndexError):
-            while True:
-                self.idle.pop().close()
-
-    def send(self, message: bytes) -> _Reply:
-        connection = self.take()
-        try:
-            connection.sendall(message, socket.MSG_NOSIGNAL)
-            reply = _receive(connection)
-        except BaseException:
-            connection.close()
-            # The others have been idle for longer, so the node has probably closed them too.
-            self.close_idle()
-            raise
-        if reply.status == 408:
-            self.close_idle()
-        if _header(reply.head, "connection") == "close" or len(self.idle) >= _MAX_IDLE_CONNECTIONS:
-            connection.close()
-        else:
-            self.idle.append(connection)
-        return reply
 
     def take_writer(self) -> _Writer:
         try:
@@ -422,39 +360,5 @@ class _Pool:
         except IndexError:
             return _Writer(os.urandom(16).hex(), 1)
 
-    def take(self) -> socket.socket:
-        try:
-            return self.idle.pop()
-        except IndexError:
-            pass
-        connection = socket.create_connection(self.address, _ATTEMPT_TIMEOUT_SECONDS)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return connection
 
-
-_pool: _Pool | None = None
-
-
-def _receive(connection: socket.socket) -> _Reply:
-    """HTTP/1.1 by hand, for a node that sends a Content-Length: `http.client` takes several times as long."""
-    received = _receive_piece(connection)
-    while (end := received.find(b"\r\n\r\n")) < 0:
-        received += _receive_piece(connection)
-    head = received[: end + 2].decode("latin-1").lower()
-    status = head[9:12]
-    length = "0" if status == "204" else _header(head, "content-length")
-    if not (head.startswith("http/1.") and status.isdecimal() and length.isdecimal()):
-        raise ConnectionError("the response was malformed")
-    pieces = [received[end + 4 :]]
-    missing = int(length) - len(pieces[0])
-    while missing > 0:
-        pieces.append(_receive_piece(connection))
-        missing -= len(pieces[-1])
-    return _Reply(int(status), head, b"".join(pieces)[: int(length)])
-
-
-def _receive_piece(connection: socket.socket) -> bytes:
-    piece = connection.recv(64 << 10)
-    if not piece:
-        raise ConnectionError("the connection was closed")
-    return piece
+_pool: _WriterPool | None = None
