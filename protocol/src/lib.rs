@@ -16,6 +16,7 @@ pub mod backup;
 pub mod built;
 pub mod call;
 pub mod call_stats;
+pub mod called_by;
 pub mod cancel;
 pub mod cluster;
 pub mod codec;

@@ -31,6 +31,8 @@ pub struct CallChain {
     pub isolation: Option<Isolation>,
     /// Set for the activation of a rule and for a flow that serves a web request. Its steps inherit it, and its requests do not.
     pub sender: Option<Sender>,
+    /// The [caller](crate::called_by). Only a node sets it. The call's steps inherit it, and its requests do not.
+    pub called_by: Option<ActivationId>,
 }
 
 /// Who chose the names in the input of a call.
@@ -128,6 +130,7 @@ mod tests {
         chain.detach();
         assert_eq!(chain, CallChain { holds_key: true, ..CallChain::default() });
         (chain.parentage.depth, chain.isolation, chain.sender) = (3, Some(Isolation::Fresh), Some(Sender::Member));
+        chain.called_by = Some(ID);
         assert!(chain.for_blocking_call(0, 1).is_empty());
     }
 }

@@ -140,6 +140,8 @@ pub enum Query {
     LetterShares { namespace: EntityName, letters: Vec<ActivationId> },
     /// Answered with [`Found::ShareUsage`].
     ShareUsage { namespace: EntityName },
+    /// Answered with [`Found::OpenCalls`]. From feature level 8.
+    OpenCalls(crate::called_by::CallerQuery),
 }
 
 /// A filter on a namespace's records; `None` is unbounded. Times are inclusive, in milliseconds since the epoch.
@@ -187,6 +189,7 @@ pub enum Found {
     /// One for each dead letter asked for.
     LetterShares(Vec<Option<Share>>),
     ShareUsage(ShareUsage),
+    OpenCalls(crate::called_by::OpenCalls),
 }
 
 impl PeerCall for QueryShard {

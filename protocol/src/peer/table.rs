@@ -109,6 +109,7 @@ calls! {
     GET_REPORT = 150, Invocations;
     LIST_ACTIVE = 160, Invocations;
     STOP_ACTIVE = 161, Control;
+    LIST_CALLS_OF = 162, Invocations;
     PULL = 171, Invocations;
     HEARTBEAT_BATCH = 200, Control;
     OPEN = 210, Invocations;

@@ -90,6 +90,9 @@ key_space!(
     /// The unfinished step of each outermost flow. From level 7.
     CurrentSteps = 0x7a: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());
 key_space!(
+    /// The unfinished step of each flow that runs inside another. From level 8.
+    NestedSteps = 0x98: ActivationId => ActivationId, |key, out| { out.id(key); }, |from| from.id());
+key_space!(
     /// The owner and the bytes of each large value of [`Work`] and [`FireInputs`]. From level 7.
     PayloadSizes = 0x7c: ActivationId => (EntityName, Arc<str>, u64), |key, out| { out.id(key); }, |from| from.id());
 key_space!(

@@ -31,6 +31,8 @@ pub(crate) struct Rules {
     pub reports_refused_events: bool,
     /// The indexes of lookups, requests, apps and the audit trail are kept.
     pub has_indexes: bool,
+    /// Records are listed by their callers, and a flow inside another leads to its unfinished step.
+    pub indexes_nesting: bool,
     /// The sizes of records and payloads are counted, and a namespace above its share loses results.
     pub counts_sizes: bool,
     /// An idempotency key keeps the result of an activation whose record is not stored.
@@ -63,6 +65,7 @@ impl Rules {
             is_compact: level >= FeatureLevel::V6,
             reports_refused_events: level >= FeatureLevel::V7,
             has_indexes: level >= FeatureLevel::V7,
+            indexes_nesting: level >= FeatureLevel::V8,
             counts_sizes: level >= FeatureLevel::V7,
             keeps_keyed_results: level >= FeatureLevel::V7,
             replaces_idle_series: level >= FeatureLevel::V7,

@@ -11,7 +11,7 @@ use protocol::{
 
 use crate::{
     apply::activations::lookups,
-    key_spaces::{CurrentAttempts, CurrentSteps, Ended},
+    key_spaces::{CurrentAttempts, CurrentSteps, Ended, NestedSteps},
 };
 use crate::{
     apply::activations::payloads,
@@ -116,6 +116,7 @@ fn successor(state: &impl ReadState, id: ActivationId) -> Result<Option<Activati
     }
     match lookups::current_step(state, id)? {
         None if apply::get::<Ended>(state, &(id.day(), id))?.is_some() => lookups::later_attempt(state, id),
+        None => apply::get::<NestedSteps>(state, &id),
         step => Ok(step),
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod delayed;
 pub(crate) mod kv;
 pub(crate) mod maps;
 mod meta;
+pub(crate) mod open_calls;
 pub(crate) mod ordering;
 pub(crate) mod outcome;
 mod record_index;

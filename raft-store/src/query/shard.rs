@@ -13,6 +13,7 @@ use protocol::usage::{Totals, UsageKey, UsageQuery};
 use protocol::{
     Activation, ActivationId, EntityName, NodeId, SessionId, ShardId,
     call_stats::{CallAnswer, CallQuery},
+    called_by::{CallerQuery, OpenCalls},
     cancel::{Active, ActiveQuery, ActiveState},
     delay::{DelayedPage, DelayedQuery, DelayedSize, DueCalls},
     feed::{FeedId, FeedState},
@@ -334,6 +335,11 @@ impl ShardReader {
     /// The unfinished work that `query` selects, the oldest first.
     pub fn active(&self, query: &ActiveQuery) -> Result<Vec<Active>, StoreError> {
         super::active::list(&self.frozen(), query)
+    }
+
+    /// The accepted and delayed calls that `query` selects.
+    pub fn open_calls(&self, query: &CallerQuery) -> Result<OpenCalls, StoreError> {
+        super::open_calls::find(&self.frozen(), query)
     }
 
     /// The unfinished tasks that `query` selects.

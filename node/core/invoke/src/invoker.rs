@@ -6,6 +6,7 @@
 //! | `idempotency`, `ordered_calls` | calls with an idempotency key or an ordering key |
 //! | `delayed_calls` | accept, list and cancel calls that start later |
 //! | `unanswered_requests` | find the call whose response a visitor did not get |
+//! | `unfinished_calls` | find calls without a record, by their ID or their caller |
 //! | `fire`, `rules` | persist a trigger fire and the activations of its rules |
 //! | `feed_admission`, `feed_ordering`, `feed_commit` | do the same for a batch of a feed's events, with its position |
 //! | `obsolete`, `restart` | end the containers of old versions, and replace an action's containers on request |
@@ -48,6 +49,7 @@ mod tasks;
 mod tests;
 mod ticks;
 mod unanswered_requests;
+mod unfinished_calls;
 
 use std::{
     convert::Infallible,
@@ -88,12 +90,14 @@ pub use self::{
     fire::{FireError, Firing},
     min_warm::MinWarmHealth,
     obsolete::ObsoleteContainers,
+    ordered_calls::CallSource,
     prefetch::Prefetcher,
     purge::NodePurges,
     redrive::RedriveError,
     restart::{ActionRestarts, Restarted},
     rules::{RuleOutcome, has_active_rule, parameters_json},
     unanswered_requests::UnansweredRequests,
+    unfinished_calls::UnfinishedCalls,
 };
 use crate::{
     FULL_PAUSE, Invocation, InvocationError, InvokeConfig, Invoked,

@@ -73,9 +73,10 @@ pub use self::{
     context::MemberAnswer,
     error::InvocationError,
     invoker::{
-        ActionRestarts, CallCountReader, Cancellation, DelayQuota, DelayedCalls, FeedHost, FireError, Firing, Invoker,
-        MinWarmHealth, NodeDemand, NodePurges, ObsoleteContainers, Prefetcher, RedriveError, Restarted, RuleOutcome,
-        Setup, UnansweredRequests, has_active_rule, load_check, parameters_json,
+        ActionRestarts, CallCountReader, CallSource, Cancellation, DelayQuota, DelayedCalls, FeedHost, FireError,
+        Firing, Invoker, MinWarmHealth, NodeDemand, NodePurges, ObsoleteContainers, Prefetcher, RedriveError,
+        Restarted, RuleOutcome, Setup, UnansweredRequests, UnfinishedCalls, has_active_rule, load_check,
+        parameters_json,
     },
     job::{Answered, Invocation, Invoked},
     start::NOT_INVOCABLE,

@@ -274,6 +274,7 @@ async fn run_somewhere(
         );
         attempts += usize::from(counts);
         lease.phase = Phase::Unreachable;
+        active.set_address(None);
         lease.destroy();
         if attempts == ATTEMPTS {
             tracing::error!(
@@ -428,6 +429,7 @@ async fn attempt(
         api_key: api_key.as_deref(),
     }
     .body();
+    active.set_address(lease.container.source_address().filter(|_| !lease.is_shared()));
     let _caller = context.callers.register(lease.container.source_address(), chain);
     context.add_traceparent(&mut envelope, work);
     let (before, after) = envelope.as_bytes().split_at(ARGUMENTS_OFFSET);

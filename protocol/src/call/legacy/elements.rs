@@ -21,6 +21,8 @@ const WAITING: &str = "waiting";
 const WAITING_ACTION: &str = "in";
 const MAP_DEPTH: &str = "maps";
 const WEB_CALL: &str = "web";
+/// From feature level 8.
+const CALLER: &str = "caller";
 const TRIGGER: &str = "by";
 /// The `tracestate` follows in hexadecimal.
 const STATE: &str = "ts";
@@ -37,6 +39,7 @@ pub(super) fn of_chain(chain: &CallChain) -> impl Iterator<Item = String> {
         .chain(waiting_actions.iter().map(|hash| format!("{WAITING_ACTION}{hash}")))
         .chain(counted(MAP_DEPTH, chain.map_depth.into()))
         .chain(chain.accepted_web_call.map(|id| format!("{WEB_CALL}{id}")))
+        .chain(chain.called_by.map(|id| format!("{CALLER}{id}")))
         .chain(chain.isolation.map(|isolation| isolation.element().to_owned()))
         .chain(SENDERS.iter().find(|(sender, _)| Some(*sender) == chain.sender).map(|(_, name)| (*name).to_owned()))
 }
@@ -59,6 +62,7 @@ pub(super) fn chain(text: &str) -> CallChain {
         },
         map_depth: values(text, MAP_DEPTH).next().unwrap_or(0),
         accepted_web_call: values(text, WEB_CALL).next(),
+        called_by: values(text, CALLER).next(),
         isolation: text.split('.').find_map(isolation),
         sender: text.split('.').find_map(sender),
     }

@@ -26,6 +26,8 @@ fn a_lineage_has_its_frozen_text() {
     assert_eq!(frozen("id~whisp~restricted").chain.sender, Some(Sender::Restricted));
     let nested = frozen("id~whisp~depth2.parent18446744073709551615.waiting2.in7.in4294967295").chain.parentage;
     assert_eq!((nested.waiting, nested.waiting_actions), (2, vec![7, u32::MAX]));
+    let caller = ActivationId::from_bytes([7; 16]);
+    assert_eq!(frozen(&format!("id~whisp~depth1.caller{caller}")).chain.called_by, Some(caller));
     let origin = frozen("id~whisp~depth1.byhttp.ts613d312e32").origin;
     assert_eq!((origin.trigger, origin.state()), (FaasTrigger::Http, Some("a=1.2")));
 

@@ -12,7 +12,7 @@ use super::{retries, rules};
 use crate::{
     apply::{self, ReadState, State, scan_prefix},
     error::StoreError,
-    key_spaces::{CurrentAttempts, CurrentSteps, FirstAttempts, KeySpace, Parent, Parents},
+    key_spaces::{CurrentAttempts, CurrentSteps, FirstAttempts, KeySpace, NestedSteps, Parent, Parents},
     legacy::Rules,
 };
 
@@ -46,6 +46,11 @@ pub(super) fn add_step(state: &mut impl State, enclosing: &[Activation], step: A
     {
         apply::put::<CurrentSteps>(state, &outermost.activation_id, &step);
     }
+    for flow in nested(enclosing) {
+        if rules(state)?.indexes_nesting {
+            apply::put::<NestedSteps>(state, &flow.activation_id, &step);
+        }
+    }
     Ok(())
 }
 
@@ -59,7 +64,17 @@ pub(super) fn remove_step(
     {
         apply::delete::<CurrentSteps>(state, &outermost.activation_id);
     }
+    for flow in nested(enclosing) {
+        if apply::get::<NestedSteps>(state, &flow.activation_id)? == Some(step) {
+            apply::delete::<NestedSteps>(state, &flow.activation_id);
+        }
+    }
     Ok(())
+}
+
+/// The flows of `enclosing` without the outermost.
+fn nested(enclosing: &[Activation]) -> &[Activation] {
+    &enclosing[..enclosing.len().saturating_sub(1)]
 }
 
 /// Makes `current` the unfinished attempt of the work that began as `first`.

@@ -5,7 +5,7 @@ use std::{iter::once, sync::Arc};
 use protocol::{
     Activation, ActivationId, EntityName, SessionId,
     activation::Response,
-    codec,
+    called_by, codec,
     command::{Finish, ShardReply},
     dropped_output,
     entity::{Parameters, SemVer},
@@ -134,7 +134,8 @@ pub fn store(
 /// The names under which [`ByName`] lists `record` in a shard of `level`.
 pub(crate) fn index_names(record: &Activation, rules: Rules) -> impl Iterator<Item = Arc<str>> {
     let of_request = request_id::filter_name_of(record).filter(|_| rules.has_indexes);
-    once(Arc::clone(&record.filter_name)).chain(tasks::filter_names(record)).chain(of_request)
+    let of_caller = called_by::filter_name_of(record).filter(|_| rules.indexes_nesting);
+    once(Arc::clone(&record.filter_name)).chain(tasks::filter_names(record)).chain(of_request).chain(of_caller)
 }
 
 fn has_short_output(record: &Activation) -> bool {

@@ -13,6 +13,7 @@ mod incidents;
 mod kv;
 mod layout;
 mod maps;
+mod nesting;
 mod ordering;
 mod ordering_status;
 mod output_sizes;

@@ -67,6 +67,7 @@ impl LeaderCall for QueryShard {
         match self.query {
             Query::Kv { read: Read::Changes { .. }, .. } => LONG_POLL + ATTEMPT_TIMEOUT,
             Query::Calls { .. } | Query::Delayed(_) | Query::Waiting(_) => SCAN_TIMEOUT,
+            Query::OpenCalls(_) => SCAN_TIMEOUT,
             _ => ATTEMPT_TIMEOUT,
         }
     }
@@ -132,6 +133,7 @@ pub(super) fn read(reader: &ShardReader, query: Query) -> Result<Found, StoreErr
         Query::IdempotencyKey { namespace, digest } => Found::Binding(reader.idempotency_key(&namespace, digest)?),
         Query::Outcome { namespace, id } => Found::Outcome(reader.outcome(&namespace, id)?),
         Query::Active(query) => Found::Active(reader.active(&query)?),
+        Query::OpenCalls(query) => Found::OpenCalls(reader.open_calls(&query)?),
         Query::Tasks(query) => Found::Tasks(reader.tasks(&query)?),
         Query::OrderingKeys(query) => Found::OrderingKeys(reader.ordering_keys(&query)?),
         Query::Predecessors { namespace, ids } => Found::Predecessors(reader.predecessors(&namespace, &ids)?),

@@ -6,6 +6,7 @@
 
 use std::{
     collections::HashMap,
+    net::IpAddr,
     ops::RangeInclusive,
     sync::{
         Arc,
@@ -65,6 +66,9 @@ struct Entry {
     namespace: EntityName,
     root: Named,
     current: Named,
+    nesting: Nesting,
+    /// The source address of its requests, while it has a container that it does not share.
+    address: Mutex<Option<IpAddr>>,
     /// Milliseconds since the epoch; 0 until the activation has a container.
     start_ms: AtomicU64,
     cancellation: CancellationToken,
@@ -73,6 +77,14 @@ struct Entry {
     log_limit: ByteSize,
     /// Set by the container once the log can be read.
     log: Mutex<Option<Arc<RunningLog>>>,
+}
+
+/// What is around an activation, besides its root.
+#[derive(Debug, Default)]
+struct Nesting {
+    /// The flows between the root and the activation.
+    flows: Vec<ActivationId>,
+    called_by: Option<ActivationId>,
 }
 
 impl LogWatcher for Entry {
@@ -88,6 +100,14 @@ impl LogWatcher for Entry {
 }
 
 impl Entry {
+    fn describe(&self, node: NodeId) -> Active {
+        let state = match self.start_ms.load(Ordering::Relaxed) {
+            0 => ActiveState::Queued,
+            start_ms => ActiveState::Running { node, start_ms: Some(start_ms) },
+        };
+        Active { root: self.root.clone(), current: self.current.clone(), state }
+    }
+
     fn interrupt(&self) {
         self.is_interrupted.store(!self.cancellation.is_cancelled(), Ordering::SeqCst);
         self.cancellation.cancel();
@@ -112,16 +132,28 @@ impl ActiveTable {
         let current = Named { id: work.activation_id, name: Arc::clone(&action.recorded.filter_name) };
         let outermost = flow.map(|flow| Named::from(flow.outermost()));
         let log_limit = ByteSize::mib(action.action.limits.logs_mb.into());
-        self.insert(work.namespace.clone(), outermost.unwrap_or_else(|| current.clone()), current, log_limit)
+        let frames = flow.into_iter().flat_map(|flow| flow.outer.iter().chain([&flow.top]));
+        let flows = frames.skip(1).map(|frame| frame.record.activation_id).collect();
+        let nesting = Nesting { flows, called_by: work.lineage.chain.called_by };
+        self.insert(work.namespace.clone(), outermost.unwrap_or_else(|| current.clone()), current, nesting, log_limit)
     }
 
-    fn insert(&self, namespace: EntityName, root: Named, current: Named, log_limit: ByteSize) -> ActiveGuard {
+    fn insert(
+        &self,
+        namespace: EntityName,
+        root: Named,
+        current: Named,
+        nesting: Nesting,
+        log_limit: ByteSize,
+    ) -> ActiveGuard {
         let stripe = self.stripe(root.id);
         let (start_ms, cancellation) = (AtomicU64::new(0), CancellationToken::new());
         let entry = Arc::new(Entry {
             namespace,
             root,
             current,
+            nesting,
+            address: Mutex::default(),
             start_ms,
             cancellation,
             is_interrupted: AtomicBool::new(false),
@@ -141,16 +173,30 @@ impl ActiveTable {
 
     /// The activations of `namespace`. `node` is this node.
     pub fn list(&self, namespace: &EntityName, node: NodeId) -> Vec<Active> {
-        let describe = |entry: &Arc<Entry>| {
-            let state = match entry.start_ms.load(Ordering::Relaxed) {
-                0 => ActiveState::Queued,
-                start_ms => ActiveState::Running { node, start_ms: Some(start_ms) },
-            };
-            Active { root: entry.root.clone(), current: entry.current.clone(), state }
-        };
+        self.select(namespace, |entry| Some(entry.describe(node)))
+    }
+
+    /// Those of [`Self::list`] that one of `callers` has called.
+    pub(crate) fn calls_of(&self, namespace: &EntityName, callers: &[ActivationId], node: NodeId) -> Vec<Active> {
+        self.select(namespace, |entry| callers.contains(&entry.nesting.called_by?).then(|| entry.describe(node)))
+    }
+
+    /// The root around `flow`, if that is a flow inside another.
+    pub(crate) fn root_around(&self, namespace: &EntityName, flow: ActivationId) -> Option<ActivationId> {
+        self.select(namespace, |entry| entry.nesting.flows.contains(&flow).then_some(entry.root.id)).pop()
+    }
+
+    /// The activation whose requests come from `address`.
+    pub(crate) fn at_address(&self, namespace: &EntityName, address: IpAddr) -> Option<ActivationId> {
+        self.select(namespace, |entry| (*entry.address.lock() == Some(address)).then_some(entry.current.id)).pop()
+    }
+
+    fn select<T>(&self, namespace: &EntityName, pick: impl Fn(&Entry) -> Option<T>) -> Vec<T> {
         let mut found = Vec::new();
         for stripe in &self.0 {
-            found.extend(stripe.0.lock().entries.iter().filter(|entry| entry.namespace == *namespace).map(describe));
+            for entry in stripe.0.lock().entries.iter().filter(|entry| entry.namespace == *namespace) {
+                found.extend(pick(entry));
+            }
         }
         found
     }
@@ -220,6 +266,11 @@ impl ActiveGuard {
         self.entry.start_ms.store(now_ms, Ordering::Relaxed);
     }
 
+    /// Notes the source address of the activation's requests.
+    pub(crate) fn set_address(&self, address: Option<IpAddr>) {
+        *self.entry.address.lock() = address;
+    }
+
     pub(crate) fn log_watcher(&self) -> Arc<dyn LogWatcher> {
         self.entry.clone()
     }
@@ -267,8 +318,8 @@ mod tests {
     fn an_activation_is_listed_in_its_namespace_while_its_guard_lives() {
         let table = ActiveTable::default();
         let states = || table.list(&namespace("a"), NodeId(1)).iter().map(|active| active.state).collect::<Vec<_>>();
-        let _other = table.insert(namespace("b"), named(2), named(2), ByteSize(0));
-        let guard = table.insert(namespace("a"), named(1), named(1), ByteSize(0));
+        let _other = table.insert(namespace("b"), named(2), named(2), Nesting::default(), ByteSize(0));
+        let guard = table.insert(namespace("a"), named(1), named(1), Nesting::default(), ByteSize(0));
         assert_eq!(states(), [ActiveState::Queued]);
         guard.start(7);
         assert_eq!(states(), [ActiveState::Running { node: NodeId(1), start_ms: Some(7) }]);
@@ -277,9 +328,25 @@ mod tests {
     }
 
     #[test]
+    fn a_step_is_found_by_its_caller_its_flows_and_its_address_only_in_its_namespace() {
+        let (table, address) = (ActiveTable::default(), IpAddr::from([10, 0, 0, 2]));
+        let nesting = Nesting { flows: vec![named(2).id], called_by: Some(named(9).id) };
+        let guard = table.insert(namespace("a"), named(1), named(3), nesting, ByteSize(0));
+        let _other = table.insert(namespace("a"), named(4), named(4), Nesting::default(), ByteSize(0));
+        guard.set_address(Some(address));
+        let find = |name: &str| {
+            let calls = table.calls_of(&namespace(name), &[named(9).id], NodeId(1));
+            let roots: Vec<ActivationId> = calls.iter().map(|call| call.root.id).collect();
+            (roots, table.root_around(&namespace(name), named(2).id), table.at_address(&namespace(name), address))
+        };
+        assert_eq!(find("a"), (vec![named(1).id], Some(named(1).id), Some(named(3).id)));
+        assert_eq!(find("b"), (Vec::new(), None, None));
+    }
+
+    #[test]
     fn a_cancellation_reaches_later_steps_until_its_tombstone_expires() {
         let (table, now) = (ActiveTable::default(), Instant::now());
-        let step = |root, n| table.insert(namespace("a"), named(root), named(n), ByteSize(0));
+        let step = |root, n| table.insert(namespace("a"), named(root), named(n), Nesting::default(), ByteSize(0));
         let (running, unrelated) = (step(1, 2), step(9, 9));
         assert!(table.cancel(named(1).id, now));
         assert!(running.is_cancelled() && step(1, 3).is_cancelled() && !unrelated.is_cancelled());

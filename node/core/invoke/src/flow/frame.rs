@@ -20,7 +20,7 @@ use whisp_entities::{
 
 use super::{conductor_version, outside, passed_error, retries::KEEPS_INPUT};
 use crate::job::failure;
-use whisp_records::{activations::record::caused_by, web};
+use whisp_records::{activations::record::origin, web};
 
 /// Holds the revision of a frame's action while it runs, if that can name another namespace.
 const WRITTEN_AT: &str = "writtenAt";
@@ -36,7 +36,7 @@ pub(super) fn open(work: &ActionCall, action: &ResolvedAction) -> Frame {
     ];
     annotations.extend(recorded.binding.clone().map(|binding| Parameter::new("binding", binding)));
     annotations.extend(action.version_annotation());
-    annotations.extend(caused_by(work));
+    annotations.extend(origin(work));
     // Its steps then need the role that a feed action needs.
     annotations.extend(is_feed(&stored.annotations).then(|| Parameter::new(FEED, true)));
     // The steps inherit the policy from here.

@@ -178,7 +178,7 @@ impl Invoker {
 
     async fn survey(&self, query: ActiveQuery) -> Result<Survey, ProposeError> {
         // Nodes first: a blocking call that becomes accepted work is in the shard before it leaves its node's table.
-        let answers = self.call_peers(&ListActive(query.clone())).await;
+        let answers = self.call_peers(&ListActive(query.clone()), PEER_TIMEOUT).await;
         let is_complete = answers.iter().all(Option::is_some);
         let mut reports = self.active_here(&query);
         reports.extend(answers.into_iter().flatten().flatten());
@@ -190,18 +190,21 @@ impl Invoker {
     async fn stop_everywhere(&self, target: &Active) -> bool {
         let stop = StopActive(vec![target.root.id, target.current.id]);
         let is_here = self.stop_here(&stop.0);
-        self.call_peers(&stop).await.contains(&Some(true)) || is_here
+        self.call_peers(&stop, PEER_TIMEOUT).await.contains(&Some(true)) || is_here
     }
 
     /// The answer of each live peer, or `None` if it gave none.
-    async fn call_peers<C: PeerCall>(&self, call: &C) -> Vec<Option<C::Answer>> {
+    pub(super) async fn call_peers<C: PeerCall>(&self, call: &C, timeout: Duration) -> Vec<Option<C::Answer>> {
         let (peers, live) = (self.0.context.groups.peers(), self.0.context.live_peers().await);
-        let answers = join_all(live.into_iter().map(|node| peers.call(node, call, PEER_TIMEOUT))).await;
+        let answers = join_all(live.into_iter().map(|node| peers.call(node, call, timeout))).await;
         answers.into_iter().map(Result::ok).collect()
     }
 
-    fn active_here(&self, query: &ActiveQuery) -> Vec<Active> {
-        query.select(self.0.context.active.list(&query.namespace, self.0.context.groups.node()))
+    /// The ID of a flow inside another selects the outermost one.
+    pub(super) fn active_here(&self, query: &ActiveQuery) -> Vec<Active> {
+        let table = &self.0.context.active;
+        let id = query.id.map(|id| table.root_around(&query.namespace, id).unwrap_or(id));
+        ActiveQuery { id, ..query.clone() }.select(table.list(&query.namespace, self.0.context.groups.node()))
     }
 
     fn stop_here(&self, roots: &[ActivationId]) -> bool {
@@ -215,9 +218,10 @@ impl Invoker {
         peers.serve(runtime, move |_, call: ListActive| std::future::ready(invoker.active_here(&call.0)));
         let invoker = self.clone();
         peers.serve(runtime, move |_, call: StopActive| std::future::ready(invoker.stop_here(&call.0)));
+        super::UnfinishedCalls(self).serve();
     }
 }
 
-fn query_for(namespace: &EntityName, id: ActivationId) -> ActiveQuery {
+pub(super) fn query_for(namespace: &EntityName, id: ActivationId) -> ActiveQuery {
     ActiveQuery { namespace: namespace.clone(), id: Some(id), name: None, limit: 1 }
 }

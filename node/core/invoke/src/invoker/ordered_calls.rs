@@ -5,6 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use protocol::{
     ActivationId, EntityName,
     call::CallChain,
+    called_by,
     idempotency::KeyClaim,
     ordering::{OrderingKeys, OrderingTerms, status::KeyQuery},
 };
@@ -13,6 +14,15 @@ use whisp_entities::{EntityError, auth::AdmittedInput};
 
 use super::Invoker;
 use crate::{Invocation, InvocationError, config::StoreLevel, context::DetachOnDrop, job::Job};
+
+/// Where a request for a call comes from.
+pub struct CallSource<'a> {
+    pub peer: SocketAddr,
+    /// The namespace in which the call runs. Only an activation in it can be its [caller](called_by).
+    pub namespace: &'a EntityName,
+    /// The caller that the request names.
+    pub named: Option<ActivationId>,
+}
 
 impl Invoker {
     /// The terms on which `invocation` is ordered by `key`.
@@ -69,26 +79,30 @@ impl Invoker {
         Ok(status.filter(|status| chain.contains(status.head.current.id)).map(|status| status.head.root.id))
     }
 
-    /// The chain of a call from `peer`, whose caller may `wait` for it. Unless that is one of this node's containers,
+    /// The chain of a call from `source`, whose caller may `wait` for it. Unless that is one of this node's containers,
     /// the holders are those that the request has `sent`.
     ///
     /// # Errors
     /// If too many activations wait for the call.
     pub async fn chain_of_request(
         &self,
-        peer: SocketAddr,
+        source: CallSource<'_>,
         sent: impl FnOnce() -> Option<CallChain>,
         received_ms: u64,
         wait: Option<Duration>,
     ) -> Result<CallChain, InvocationError> {
-        let context = &self.0.context;
+        let (context, peer) = (&self.0.context, source.peer);
         let caller = if peer.ip().is_loopback() { None } else { Some(context.pools.note_call_from(peer).await) };
         let mut chain = CallChain::default();
         if let Some(wait) = wait
-            && let Some(holders) = caller.as_ref().and_then(|(source, _)| context.callers.get(*source)).or_else(sent)
+            && let Some(holders) = caller.as_ref().and_then(|(address, _)| context.callers.get(*address)).or_else(sent)
         {
             chain = holders.for_blocking_call(received_ms, wait.as_millis() as u64);
         }
+        // Only the request of a container has a parent, so no other one searches the table.
+        let container = caller.as_ref().filter(|(_, parentage)| parentage.parent.is_some());
+        let found = source.named.or_else(|| context.active.at_address(source.namespace, container?.0));
+        chain.called_by = found.filter(|_| context.groups.has_level(called_by::LEVEL));
         chain.parentage = caller.map(|(_, parentage)| parentage).unwrap_or_default();
         if wait.is_none_or(|wait| wait.is_zero()) {
             chain.parentage.detach();

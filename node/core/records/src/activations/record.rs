@@ -58,7 +58,7 @@ pub fn record(work: &ActionCall, action: &ResolvedAction, response: Response, ti
     }
     annotations.extend(action.version_annotation());
     annotations.extend(action.task.as_ref().map(|task| task.annotation()));
-    annotations.extend(caused_by(work));
+    annotations.extend(origin(work));
     let record = Activation {
         namespace: work.namespace.clone(),
         name: stored.name.clone(),
@@ -85,7 +85,7 @@ pub fn fallback(work: &ActionCall, version: Option<SemVer>, response: Response, 
         Parameter::new("kind", RawJson::string("unknown")),
     ];
     annotations.extend(protocol::cancel::annotation(&response));
-    annotations.extend(caused_by(work));
+    annotations.extend(origin(work));
     let package = work.action.path.package.as_ref();
     let record = Activation {
         namespace: work.namespace.clone(),
@@ -110,9 +110,13 @@ pub fn annotated<T: DeserializeOwned>(record: &Activation, key: &str) -> Option<
     record.annotations.get(key)?.read().ok()
 }
 
-/// The `causedBy` annotation, if `work` has a parent activation or a map.
-pub fn caused_by(work: &ActionCall) -> Option<Parameter> {
-    let kind = if protocol::map::is_map(work.cause?) { "map" } else { "sequence" };
+/// The annotation `causedBy` if `work` is a step or an item, and else `calledBy` if another activation has called it.
+pub fn origin(work: &ActionCall) -> Option<Parameter> {
+    let Some(cause) = work.cause else {
+        let caller = work.lineage.chain.called_by?;
+        return Some(Parameter::new(protocol::called_by::ANNOTATION, RawJson::string(&caller.to_string())));
+    };
+    let kind = if protocol::map::is_map(cause) { "map" } else { "sequence" };
     Some(Parameter::new("causedBy", RawJson::string(kind)))
 }
 
