@@ -16,4 +16,5 @@ pub(super) mod respond;
 pub(super) mod roles;
 pub(super) mod task_commands;
 pub(super) mod traces;
+pub(super) mod unfinished;
 pub(super) mod visible;

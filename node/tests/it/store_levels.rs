@@ -61,7 +61,7 @@ fn what_the_levels_and_the_namespace_leave_out() {
     let recorded = user("it-recorded");
     recorded.record(&run(&recorded, "breaks", "", &[]));
     for id in ids {
-        unrecorded.get(&format!("activations/{id}")).refused(404, "The requested resource does not exist.");
+        assert_eq!(unrecorded.get(&format!("activations/{id}")).status, 404);
     }
     assert_eq!(unrecorded.get("activations").ok(), json!([]));
 }

@@ -3,7 +3,7 @@
 use actix_web::{HttpResponse, web::Bytes};
 use futures_util::{Stream, StreamExt, future, stream};
 use protocol::{
-    ActivationId, EntityName,
+    ActivationId, EntityName, ErrorCode,
     activation::{ActivationDocument, ActivationSummary, ResponseDocument},
     messages,
     peer::leader::Which,
@@ -15,7 +15,7 @@ use crate::api::request::{
     extract::{Call, Query},
     large,
     respond::{self, json_error},
-    task_commands, visible,
+    task_commands, unfinished, visible,
 };
 
 const COLLECTION: &str = "activations";
@@ -87,12 +87,24 @@ fn documents(
 pub async fn get(call: &Call, namespace: EntityName, id: &str, part: Part) -> Result<HttpResponse, ApiError> {
     let id: ActivationId = id.parse().map_err(|error| ApiError::bad_request(format!("{error}")))?;
     call.must_own(&namespace, format_args!("{namespace}/{id}"))?;
+    match Box::pin(read(call, &namespace, id, part)).await {
+        Err(error) if error.code() == ErrorCode::NotFound => {}
+        outcome => return outcome,
+    }
+    if let Some(response) = Box::pin(unfinished::answer(call, &namespace, id)).await? {
+        return Ok(response);
+    }
+    // It may have ended since the first read.
+    Box::pin(read(call, &namespace, id, part)).await
+}
+
+async fn read(call: &Call, namespace: &EntityName, id: ActivationId, part: Part) -> Result<HttpResponse, ApiError> {
     #[derive(Serialize)]
     struct Logs<'a> {
         logs: &'a [String],
     }
-    large::whole(call, call.state.groups.shard_of(&namespace), async || {
-        let mut record = call.state.activations.get(&namespace, id).await?.ok_or_else(ApiError::missing)?;
+    large::whole(call, call.state.groups.shard_of(namespace), async || {
+        let mut record = call.state.activations.get(namespace, id).await?.ok_or_else(ApiError::missing)?;
         task_commands::hide_in_records(call.access.role, [&mut record]);
         let record = visible::record(call.access.role, &record);
         let json = match part {

@@ -114,8 +114,15 @@ pub(crate) async fn invoke_when(
         Box::pin(retain_version(call, &action, &wanted)).await?;
     }
     let invoker = &call.state.invoker;
-    let lineage =
-        ordered_calls::lineage(invoker, call.request(), &call.transaction, call.received_ms, wanted.wait).await?;
+    let lineage = ordered_calls::lineage(
+        invoker,
+        call.request(),
+        ordered_calls::member_source(call),
+        &call.transaction,
+        call.received_ms,
+        wanted.wait,
+    )
+    .await?;
     let invocation = arguments.map(|arguments| Invocation {
         caller: (&*call.caller).into(),
         action,

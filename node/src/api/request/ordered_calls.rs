@@ -7,12 +7,13 @@ use actix_web::{
     http::header::{HeaderMap, HeaderName},
 };
 use protocol::{
-    ErrorCode, TransactionId,
+    EntityName, ErrorCode, TransactionId,
     call::{Lineage, legacy::split_request_id},
+    called_by,
     ordering::{self, MAX_KEY_BYTES},
 };
 use whisp_entities::auth::AdmittedInput;
-use whisp_invoke::{Invocation, InvocationError, Invoker};
+use whisp_invoke::{CallSource, Invocation, InvocationError, Invoker};
 use whisp_public_api::routes::NamespaceRoute;
 
 use super::{
@@ -24,6 +25,7 @@ use super::{
 use crate::api::transport::proxies::peer_address;
 
 const KEY: HeaderName = HeaderName::from_static(ordering::HEADER);
+const CALLER: HeaderName = HeaderName::from_static(called_by::HEADER);
 const UNCONFIRMED: &str = "The call was not confirmed in time, and may still run, even after a later call with its \
                            ordering key. Only a call with an Idempotency-Key is safe to repeat.";
 
@@ -69,17 +71,29 @@ pub(crate) async fn accept(
     }
 }
 
+/// The source of a request with a key, which may name its caller.
+pub(crate) fn member_source(call: &Call) -> CallSource<'_> {
+    let named = call.headers().get(CALLER).and_then(|value| value.to_str().ok()?.parse().ok());
+    CallSource { named, ..visitor_source(call.request(), &call.caller.namespace) }
+}
+
+/// The source of a request that anybody can send to an action of `namespace`.
+pub(crate) fn visitor_source<'a>(request: &HttpRequest, namespace: &'a EntityName) -> CallSource<'a> {
+    let peer = SocketAddr::new(peer_address(request), request.peer_addr().map_or(0, |peer| peer.port()));
+    CallSource { peer, namespace, named: None }
+}
+
 /// The lineage of the call `id`, with the call chain of the action that sent `request`, if any.
 pub(crate) async fn lineage(
     invoker: &Invoker,
     request: &HttpRequest,
+    source: CallSource<'_>,
     id: &TransactionId,
     received_ms: u64,
     wait: Option<Duration>,
 ) -> Result<Lineage, InvocationError> {
     let from_header = || split_request_id(request.headers().get(REQUEST_ID)?.to_str().ok()?).1;
-    let peer = SocketAddr::new(peer_address(request), request.peer_addr().map_or(0, |peer| peer.port()));
-    let chain = invoker.chain_of_request(peer, from_header, received_ms, wait).await?;
+    let chain = invoker.chain_of_request(source, from_header, received_ms, wait).await?;
     Ok(Lineage::new(id.clone()).with_chain(chain))
 }
 

@@ -7,6 +7,7 @@ use protocol::{
     Activation, ActivationId, ActivationStatus, EntityName,
     activation::ActivationSummary,
     call_stats::{HTTP_STATUS, http_status, is_error},
+    called_by,
     idempotency::Outcome,
     retry::annotation::{NEXT_ATTEMPT, RETRY_OF},
     rule_log,
@@ -64,7 +65,14 @@ pub(crate) async fn get(call: &Call, namespace: EntityName) -> Result<HttpRespon
         let record = call.limit_read(Some(shard), call.state.activations.get(&namespace, cause.id)).await?;
         cause.of_rules = record.as_ref().map(activations_of_rules).unwrap_or_default();
         let of_rules_ms = call.limit_read(Some(shard), last_start(call, &namespace, &cause.of_rules)).await?;
-        let starts = cause.period(record.as_ref(), of_rules_ms);
+        let starts = match record.as_ref().filter(|record| has_run_code(record)) {
+            // Its calls can start at any later time, so they are found by their index.
+            Some(caller) => {
+                which.name.get_or_insert_with(|| called_by::filter_name(caller.activation_id));
+                caller.start_ms.saturating_sub(MAX_OFFSET_MS)..=u64::MAX
+            }
+            None => cause.period(record.as_ref(), of_rules_ms),
+        };
         which.since_ms = which.since_ms.max(Some(*starts.start()));
         which.upto_ms = Some(which.upto_ms.unwrap_or(u64::MAX).min(*starts.end()));
     }
@@ -107,6 +115,15 @@ fn with_http_status(mut record: Activation) -> Activation {
     record
 }
 
+fn is_flow(record: &Activation) -> bool {
+    record.annotations.get("kind").is_some_and(|it| it.as_str() == r#""sequence""#)
+}
+
+/// False for a fire, a flow and a map.
+fn has_run_code(record: &Activation) -> bool {
+    record.end_ms.is_some() && !is_flow(record) && !protocol::map::is_map(record.activation_id)
+}
+
 /// Only the record of a trigger has no end. The log of any other can hold whatever its action has printed.
 fn activations_of_rules(record: &Activation) -> Vec<ActivationId> {
     let logs = if record.end_ms.is_none() { &record.logs[..] } else { &[] };
@@ -134,9 +151,7 @@ impl Cause {
     /// When what this has caused can have started, by the clock of any node. `record` is the cause's own, and
     /// `of_rules_ms` is the [`last_start`] of its rules' activations.
     fn period(&self, record: Option<&Activation>, of_rules_ms: u64) -> RangeInclusive<u64> {
-        let is_flow =
-            |record: &&Activation| record.annotations.get("kind").is_some_and(|it| it.as_str() == r#""sequence""#);
-        let flow = record.filter(is_flow);
+        let flow = record.filter(|record| is_flow(record));
         // The log of a flow has the IDs of its steps, which other nodes may have created.
         let steps = flow.into_iter().flat_map(|flow| &flow.logs).filter_map(|line| line.parse::<ActivationId>().ok());
         let times: Vec<u64> = steps.chain([self.id]).map(|id| id.unix_ms()).collect();
@@ -148,7 +163,9 @@ impl Cause {
 
     fn has_caused(&self, record: &Activation) -> bool {
         let first_attempt = record.annotations.get(RETRY_OF).and_then(|id| id.read().ok());
-        record.cause == Some(self.id) || self.of_rules.contains(&first_attempt.unwrap_or(record.activation_id))
+        record.cause == Some(self.id)
+            || called_by::of(record) == Some(self.id)
+            || self.of_rules.contains(&first_attempt.unwrap_or(record.activation_id))
     }
 }
 

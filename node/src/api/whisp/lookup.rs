@@ -1,14 +1,16 @@
-//! `GET …/lookup?id=`: finds an activation, a fire, a map or a request by its ID, and tells how far it has come.
+//! `GET …/lookup?id=&calls=`: finds an activation, a fire, a map or a request by its ID, and tells how far it has come.
 //!
 //! Work moves from the delayed calls to the active work, and from there to the records. The lookup reads them in that
 //! order, so it cannot miss work that moves meanwhile.
+
+mod calls;
 
 use actix_web::HttpResponse;
 use protocol::{
     Activation, ActivationId, EntityName, ErrorCode,
     activation::ActivationSummary,
     call_stats::http_status,
-    cancel::{Active, ActiveState},
+    cancel::Active,
     idempotency::Outcome,
     map::{has_accepted, is_map},
     peer::leader::Which,
@@ -16,14 +18,14 @@ use protocol::{
     retry::annotation::{NEXT_ATTEMPT, RETRY_OF},
 };
 use whisp_base::clock;
-use whisp_invoke::{Cancellation, DelayedCalls};
+use whisp_invoke::{Cancellation, DelayedCalls, UnfinishedCalls};
 use whisp_public_api::bodies::{
     activations::ActiveActivation,
     lookup::{JobProgress, JobState, LookupKind, LookupResult},
 };
 
 use super::active;
-use crate::api::request::{error::ApiError, extract::Call, respond, task_commands};
+use crate::api::request::{error::ApiError, extract::Call, respond, task_commands, unfinished};
 
 /// How many records of one request ID are named, and how many of the newest maps are searched for an item.
 const MAX_REQUESTS: usize = 10;
@@ -47,14 +49,19 @@ pub async fn get(call: &Call, namespace: EntityName) -> Result<HttpResponse, Api
     let id: &str = call.query.get("id").map(str::trim).filter(|id| !id.is_empty()).ok_or_else(|| {
         ApiError::query("id", "it must be the ID of an activation, a fire, a map or a request, or the code of an error")
     })?;
-    let lookup = Lookup { call, namespace: &namespace };
-    let found = call.limit_read(Some(call.state.groups.shard_of(&namespace)), lookup.find(id)).await?;
-    let Some(LookupResult { kind, id, name, progress, mut attempts, others }) = found else {
+    let wants_calls = call.query.boolean("calls", false)?;
+    let (lookup, shard) = (Lookup { call, namespace: &namespace }, Some(call.state.groups.shard_of(&namespace)));
+    let Some(mut found) = call.limit_read(shard, lookup.find(id)).await? else {
         return Err(ApiError::new(ErrorCode::NotFound, NOT_KEPT));
     };
+    if wants_calls {
+        let made = call.limit_read(shard, Box::pin(calls::made_by(call, &namespace, &found))).await?;
+        found.calls = made;
+    }
+    let LookupResult { kind, id, name, progress, mut attempts, others, calls } = found;
     task_commands::hide_in_records(call.access.role, &mut attempts);
     let attempts: Vec<ActivationSummary<'_>> = attempts.iter().map(ActivationSummary).collect();
-    Ok(respond::ok(&LookupResult { kind, id, name, progress, attempts, others }))
+    Ok(respond::ok(&LookupResult { kind, id, name, progress, attempts, others, calls }))
 }
 
 struct Lookup<'a> {
@@ -84,7 +91,12 @@ impl Lookup<'_> {
             let progress = JobProgress { due: Some(id.unix_ms()), wait_reason, ..JobProgress::of(JobState::Delayed) };
             return Ok(Some(job_result(id, &delayed.name, progress, Vec::new())));
         }
-        let active = invoker.find_active(self.namespace, id).await?;
+        let mut active = invoker.find_active(self.namespace, id).await?;
+        if matches!(active, Err(Cancellation::NotFound))
+            && let Some(outermost) = UnfinishedCalls(invoker).find(self.namespace, id).await?
+        {
+            active = Ok(outermost);
+        }
         let mut attempts: Vec<Activation> = self.attempts(id).await?;
         if let Ok(active) = &active
             && attempts.is_empty()
@@ -160,11 +172,7 @@ impl Lookup<'_> {
         let Some(ActiveActivation { start, due, current, waits_for, wait_reason, .. }) = described.pop() else {
             return Err(ApiError::default_of(ErrorCode::Internal));
         };
-        let state = match active.state {
-            ActiveState::Queued | ActiveState::RateLimited => JobState::Queued,
-            ActiveState::Backoff { .. } => JobState::Backoff,
-            ActiveState::Running { .. } => JobState::Running,
-        };
+        let state = unfinished::state_of(active.state);
         let attempt = self.call.state.activations.attempt_number(self.namespace, active.current.id).await?;
         Ok(JobProgress { state, due, start, attempt, current, waits_for, wait_reason })
     }
@@ -185,6 +193,7 @@ impl Lookup<'_> {
             progress: None,
             attempts: Vec::new(),
             others: Vec::new(),
+            calls: None,
         };
         Ok(map.map(found))
     }
@@ -218,6 +227,7 @@ fn job_result(id: ActivationId, name: &str, progress: JobProgress, attempts: Vec
         progress: Some(progress),
         attempts,
         others: Vec::new(),
+        calls: None,
     }
 }
 

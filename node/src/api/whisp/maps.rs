@@ -193,9 +193,15 @@ impl<'a> MapCall<'a> {
             invoke::check_runnable(call, &action).await?;
         }
         // Only a call that waits inherits its caller's chain.
-        let lineage =
-            ordered_calls::lineage(invoker, call.request(), &call.transaction, call.received_ms, Some(Duration::ZERO))
-                .await?;
+        let lineage = ordered_calls::lineage(
+            invoker,
+            call.request(),
+            ordered_calls::member_source(call),
+            &call.transaction,
+            call.received_ms,
+            Some(Duration::ZERO),
+        )
+        .await?;
         let requester = Requester {
             identity: call.caller.clone(),
             role: call.access.role,

@@ -1,7 +1,9 @@
 //! `lookup`: tells what became of an activation, a fire, a map or a request.
 //!
-//! `job` asks the host and waits, `progress` words the state of a job, and `report` prints the whole story.
+//! `job` asks the host and waits, `progress` words the state of a job, and `report` prints the whole story, with the
+//! `calls` that the job has made.
 
+mod calls;
 pub(crate) mod job;
 pub(crate) mod progress;
 mod report;
@@ -32,9 +34,11 @@ pub struct Arguments {
 impl Arguments {
     pub fn run(self) -> Result<(), Error> {
         let (client, id) = (self.connection.client()?, self.id.trim());
-        let job = if self.wait { Job::await_end(&client, id) } else { Job::find(&client, id) };
         let unable = |error: Error| error.context(format!("Unable to look up '{id}'"));
-        let job = job.map_err(unable)?;
+        if self.wait {
+            Job::await_end(&client, id).map_err(unable)?;
+        }
+        let job = Job::find_with_calls(&client, id).map_err(unable)?;
         let rules_succeeded =
             !self.wait || job.kind != LookupKind::Fire || await_rules(&client, &job).map_err(unable)?;
         if self.connection.json {

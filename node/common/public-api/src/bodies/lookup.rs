@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::activations::CurrentActivation;
 
+/// The end of the error for a request for the record of a call that has not ended.
+pub const NO_RECORD_YET: &str = "and has no record yet.";
+
 /// `A` is an entry of OpenWhisk's list of activations.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -23,6 +26,30 @@ pub struct LookupResult<A> {
     /// Earlier activations with the same request ID, which a client can send more than once.
     #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
+    /// Present with `calls=true`, unless the job is known to have made no call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub calls: Option<MadeCalls>,
+}
+
+/// The calls that the code of a job has made, in any of its attempts.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct MadeCalls {
+    /// In the order of their IDs.
+    pub items: Vec<MadeCall>,
+    /// False if there may be more.
+    pub complete: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MadeCall {
+    /// Of its first attempt.
+    pub activation_id: String,
+    pub name: String,
+    pub state: JobState,
+    /// Once it has ended: the status of its last attempt, or `cancelled`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +107,22 @@ pub enum JobState {
 }
 
 impl JobState {
+    /// As in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Delayed => "delayed",
+            Self::Queued => "queued",
+            Self::Running => "running",
+            Self::Backoff => "backoff",
+            Self::Ended => "ended",
+            Self::Unrecorded => "unrecorded",
+        }
+    }
+
+    pub fn in_words(self) -> &'static str {
+        if self == Self::Backoff { "waiting for a retry" } else { self.as_str() }
+    }
+
     pub fn is_final(self) -> bool {
         matches!(self, Self::Ended | Self::Unrecorded)
     }

@@ -342,6 +342,7 @@ impl WebCall<'_> {
         let lineage = crate::api::request::ordered_calls::lineage(
             &self.state.invoker,
             self.request,
+            crate::api::request::ordered_calls::visitor_source(self.request, &target.owner.namespace),
             self.transaction,
             self.received_ms,
             Some(MAX_WAIT),

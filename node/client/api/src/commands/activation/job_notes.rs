@@ -3,7 +3,7 @@
 //! Scripts rely on the output and the exit codes of these commands, so the notes go to standard error.
 
 use protocol::retry::annotation::NEXT_ATTEMPT;
-use whisp_public_api::bodies::lookup::LookupKind;
+use whisp_public_api::bodies::lookup::{LookupKind, NO_RECORD_YET};
 
 use super::record::Activation;
 use crate::{
@@ -29,6 +29,11 @@ pub(super) fn fetch(client: &Client, id: &str) -> Result<Activation, Error> {
     };
     let Error::Api(refusal @ ApiError { status: 400 | 404, .. }) = &mut error else { return Err(error) };
     let job: Option<Result<Job, Error>> = (!platform::is_wsk()).then(|| Job::find(client, id));
+    if let Some(Ok(job)) = &job {
+        let is_unfinished = job.state().is_some_and(|state| !state.is_final());
+        refusal.message = if is_unfinished { "it has no record yet" } else { "it has no record" }.to_owned();
+        refusal.code = None;
+    }
     refusal.hint = match job {
         Some(Ok(job)) => match (job.outcome(), job.kind) {
             (Some(outcome), _) => return Activation::fetch(client, &outcome.activation_id),
@@ -41,6 +46,7 @@ pub(super) fn fetch(client: &Client, id: &str) -> Result<Activation, Error> {
         Some(Err(unknown)) if is_unknown_id(&unknown) => Some(format!(
             "nothing delayed, queued or running has this ID either; `whisp lookup {id}` says what is not kept"
         )),
+        _ if refusal.message.ends_with(NO_RECORD_YET) => None,
         // The host has no lookup.
         _ if refusal.status == 404 => Some(items::map_of(client, id).map_or_else(
             || "it may still be running; `whisp activation active` lists the unfinished ones".to_owned(),

@@ -32,7 +32,7 @@ pub(super) struct Filters {
     /// Leave out cold starts
     #[arg(long, conflicts_with = "cold")]
     warm: bool,
-    /// Only activations that this one caused, such as the steps of a sequence or the actions of a fire
+    /// Only activations that this one caused, such as the steps of a sequence, the actions of a fire or the calls of a function
     #[arg(long, value_name = "ID")]
     cause: Option<ActivationId>,
     /// Only activations whose name or package contains TEXT, in any letter case

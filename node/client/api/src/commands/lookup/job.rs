@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::value::RawValue;
-use whisp_public_api::bodies::lookup::{JobProgress, JobState, LookupKind, LookupResult};
+use whisp_public_api::bodies::lookup::{JobProgress, JobState, LookupKind, LookupResult, MadeCalls};
 
 use super::progress;
 use crate::{
@@ -36,6 +36,8 @@ pub(crate) struct Job {
     /// Summaries, which have no logs and no result.
     pub attempts: Vec<Activation>,
     pub others: Vec<String>,
+    /// Only [`Self::find_with_calls`] asks for them.
+    pub calls: Option<MadeCalls>,
     /// The answer as the host sent it.
     pub json: String,
 }
@@ -44,8 +46,16 @@ impl Job {
     /// # Errors
     /// 404 with what the host does not keep, or [`Error::Failed`] if it has no lookup.
     pub fn find(client: &Client, id: &str) -> Result<Self, Error> {
-        let route = Route::new(["namespaces", DEFAULT_NAMESPACE, "lookup"]).query("id", id);
-        let json: Box<RawValue> = client.get_as(&route).map_err(|error| match error.status() {
+        Self::fetch(client, &route(id))
+    }
+
+    /// Like [`Self::find`], with the calls that the job has made, which cost the host a search.
+    pub fn find_with_calls(client: &Client, id: &str) -> Result<Self, Error> {
+        Self::fetch(client, &route(id).query("calls", true))
+    }
+
+    fn fetch(client: &Client, route: &Route) -> Result<Self, Error> {
+        let json: Box<RawValue> = client.get_as(route).map_err(|error| match error.status() {
             Some(404 | 405) if !is_unknown_id(&error) => Error::Failed(oldest_host::needed_for("Looking up an ID")),
             _ => error,
         })?;
@@ -53,8 +63,17 @@ impl Job {
         let found: LookupResult<serde_json::Value> = serde_json::from_str(json.get()).map_err(invalid)?;
         let attempts =
             found.attempts.into_iter().map(serde_json::from_value).collect::<Result<_, _>>().map_err(invalid)?;
-        let LookupResult { kind, id, name, progress, others, .. } = found;
-        Ok(Self { kind, id, name: name.unwrap_or_default(), progress, attempts, others, json: json.get().to_owned() })
+        let LookupResult { kind, id, name, progress, others, calls, .. } = found;
+        Ok(Self {
+            kind,
+            id,
+            name: name.unwrap_or_default(),
+            progress,
+            attempts,
+            others,
+            calls,
+            json: json.get().to_owned(),
+        })
     }
 
     /// Asks until the job has ended, and tells each new state on standard error. A map is returned as it is.
@@ -99,6 +118,10 @@ impl Job {
         let due_ms: u64 = self.progress.as_ref().and_then(|progress| progress.due).unwrap_or(0);
         Duration::from_millis(due_ms.saturating_sub(time::ago(0)))
     }
+}
+
+fn route(id: &str) -> Route {
+    Route::new(["namespaces", DEFAULT_NAMESPACE, "lookup"]).query("id", id)
 }
 
 pub(crate) fn is_unknown_id(error: &Error) -> bool {

@@ -1,13 +1,13 @@
 //! Prints the story of an ID for a person.
 
-use protocol::{call_stats::APP_REQUEST, request_id, retry::annotation::DEAD_LETTER, rule_log};
+use protocol::{call_stats::APP_REQUEST, called_by, request_id, retry::annotation::DEAD_LETTER, rule_log};
 use serde_json::Value;
 use whisp_public_api::bodies::{
     logs::LogSearchPage,
     lookup::{JobState, LookupKind},
 };
 
-use super::{job::Job, progress};
+use super::{calls, job::Job, progress};
 use crate::{
     Client, DEFAULT_NAMESPACE, Error, Route,
     commands::{
@@ -45,6 +45,9 @@ pub(super) fn print(client: &Client, job: &Job) -> Result<(), Error> {
     print_facts(client, job)?;
     if job.attempts.len() > 1 || job.outcome().is_none() && !job.attempts.is_empty() {
         print_activations("ATTEMPT", job.attempts.iter().map(|it| (table::cell(&it.attempt()), it)))?;
+    }
+    if let Some(made) = &job.calls {
+        calls::print(made, job.attempts.last().map_or(&job.id, |last| &last.activation_id))?;
     }
     if let Some(last) = job.attempts.last() {
         match Activation::fetch(client, &last.activation_id) {
@@ -87,6 +90,7 @@ fn print_facts(client: &Client, job: &Job) -> Result<(), Error> {
             ("Node", text("node")),
             ("Version", Some(last.version.clone())),
             ("Part of", Some(last.cause.clone()).filter(|cause| !cause.is_empty())),
+            ("Called by", text(called_by::ANNOTATION)),
             ("Dead letter", text(DEAD_LETTER).map(|id| describe_dead_letter(client, id))),
         ];
         facts.extend(known.into_iter().filter_map(|(label, value)| Some((label, value?))));
