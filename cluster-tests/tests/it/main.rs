@@ -36,6 +36,7 @@ mod final_parameters;
 mod fleet;
 mod flows;
 mod fs_group;
+mod function_clients;
 mod functions;
 mod gateway;
 mod guides;
