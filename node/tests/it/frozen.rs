@@ -1,4 +1,4 @@
-//! The public types that feature levels 5 to 7 store or send. Private ones are tested beside their code.
+//! The public types that feature levels 5 to 8 store or send. Private ones are tested beside their code.
 
 use protocol::{
     app::processes::AppProcesses,
@@ -77,6 +77,12 @@ fn delayed_calls_are_frozen() {
 fn key_rates_are_frozen() {
     assert_sample::<ShardOp>("start-interval");
     assert_sample::<protocol::cancel::ActiveState>("rate-limited");
+}
+
+#[test]
+fn the_queries_of_level_8_are_frozen() {
+    assert_sample::<Vec<Query>>("queries-8");
+    assert_sample::<Vec<Found>>("answers-8");
 }
 
 #[test]
