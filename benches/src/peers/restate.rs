@@ -75,8 +75,8 @@ impl Restate {
         Ok(())
     }
 
-    pub fn one_way_calls(&self) -> Target {
-        let request = http::request("POST", "/noop/run/send", None, br#"{"name":"bench"}"#);
+    pub fn one_way_calls(&self, arguments: &[u8]) -> Target {
+        let request = http::request("POST", "/noop/run/send", None, arguments);
         Target::fixed(Address::Unix(self.folder.join("data/n/ingress.sock")), request, 202)
     }
 

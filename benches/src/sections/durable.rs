@@ -2,7 +2,9 @@
 
 use std::{slice, time::Duration};
 
-use super::{Bench, Options, executed};
+use serde_json::json;
+
+use super::{Bench, Options, executed, payload::incompressible_text};
 use crate::{
     comparison::{Comparison, Round, System},
     peers::restate::Restate,
@@ -11,6 +13,7 @@ use crate::{
 };
 
 const CLIENTS: u32 = 64;
+const LARGE_BYTES: usize = 100_000;
 const MEASURE: Duration = Duration::from_millis(1500);
 const WHISP: &str = "whisp, 202s until executed";
 
@@ -21,25 +24,27 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
     let node = bench.start("durable", Setup::new(Backend::Process)).await?;
 
     let floor = restate.as_ref().map(|peer| format!("Restate {}, one-way calls", peer.version)).unwrap_or_default();
-    let mut systems = Vec::new();
-    match &restate {
-        Some(restate) => {
-            let calls = restate.one_way_calls();
+    section.warnings.extend(restate.is_none().then(|| "Restate is not installed".to_owned()));
+    let large = json!({ "text": incompressible_text(LARGE_BYTES) }).to_string();
+    // The large calls come last, because their compactions would slow the small ones down.
+    for (case, arguments) in [("", executed::SMALL_ARGUMENTS), (", 100 KB", large.as_bytes())] {
+        let (name, floor) = (format!("{WHISP}{case}"), format!("{floor}{case}"));
+        let mut systems = Vec::new();
+        if let Some(restate) = &restate {
+            let calls = restate.one_way_calls(arguments);
             let run = async move |round: Round| {
                 executed::until_executed(&calls, round, async || restate.executions().await).await
             };
             systems.push(System::from_fn(&floor, run));
         }
-        None => section.warnings.push("Restate is not installed".to_owned()),
+        if let Some(node) = &node {
+            systems.push(executed::system_with(&name, slice::from_ref(node), arguments).await?.against(&floor));
+        }
+        let profiler = options.profiler.as_ref();
+        Comparison { clients: &[CLIENTS], rounds, duration: bench.time(MEASURE), profiler }
+            .run(&systems, &mut section)
+            .await?;
     }
-    if let Some(node) = &node {
-        systems.push(executed::system(WHISP, slice::from_ref(node)).await?.against(&floor));
-    }
-    let profiler = options.profiler.as_ref();
-    Comparison { clients: &[CLIENTS], rounds, duration: bench.time(MEASURE), profiler }
-        .run(&systems, &mut section)
-        .await?;
-    drop(systems);
     node.into_iter().try_for_each(Whisp::stop)?;
 
     if let Some(ratio) = section.ratio(WHISP, &floor, CLIENTS) {

@@ -13,6 +13,7 @@ use crate::{
 };
 
 const ACTION: &str = "queued";
+pub(super) const SMALL_ARGUMENTS: &[u8] = br#"{"name":"bench"}"#;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Accepted work counts as lost if no further record appears for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,9 +21,15 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// 202s of a Node.js no-op through all `nodes`. A round's latency is that of the 202, and its time ends with the last
 /// record.
 pub(super) async fn system<'a>(name: &str, nodes: &'a [Whisp]) -> anyhow::Result<System<'a>> {
+    system_with(name, nodes, SMALL_ARGUMENTS).await
+}
+
+/// Like [`system`], with these `arguments` as JSON.
+pub(super) async fn system_with<'a>(name: &str, nodes: &'a [Whisp], arguments: &[u8]) -> anyhow::Result<System<'a>> {
     let first = nodes.first().context("there is no node")?;
     first.put_noop(ACTION, Runtime::Nodejs, "nodejs:default").await?;
-    let target = |node: &Whisp| Target::fixed(node.address(), node.accepted_invoke(ACTION), 202);
+    let path = format!("/actions/{ACTION}");
+    let target = |node: &Whisp| Target::fixed(node.address(), node.request("POST", &path, arguments), 202);
     let calls: RoundRobin<Target> = nodes.iter().map(target).collect();
     let run = async move |round: Round| {
         let sample = until_executed(&calls, round, async || records(first).await).await?;

@@ -53,7 +53,7 @@ pub(super) async fn measure(bench: &Bench, options: &Options) -> anyhow::Result<
 }
 
 /// Like an encoded image. A repeated character would compress to nothing in the activation record.
-fn incompressible_text(length: usize) -> String {
+pub(super) fn incompressible_text(length: usize) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     // Knuth's MMIX generator.
     let next =
