@@ -98,7 +98,7 @@ pub struct Whisp {
     command: Command,
     address: SocketAddr,
     folder: PathBuf,
-    authorization: String,
+    pub(crate) authorization: String,
 }
 
 impl Whisp {
@@ -162,8 +162,12 @@ impl Whisp {
     /// # Errors
     /// If it ends or is not ready within a minute; the end of its log is part of the error.
     pub async fn kill_and_restart(&mut self) -> anyhow::Result<Duration> {
-        self.process.kill();
+        self.kill();
         self.start_again().await
+    }
+
+    pub(crate) fn kill(&mut self) {
+        self.process.kill();
     }
 
     /// Stops the node as an operator would, and keeps its data.

@@ -30,6 +30,7 @@ mod history;
 mod idle;
 mod image;
 mod kafka;
+mod key_rate;
 mod libraries;
 mod map;
 mod memory;
@@ -120,7 +121,7 @@ pub enum Question {
     Density,
     /// CPU time of idling, writes and warm calls on 3, 9 and 25 nodes
     Nodes,
-    /// Executed 202s on one node, against Restate's one-way calls
+    /// Executed 202s on one node, with small arguments and with 100 KB, against Restate's one-way calls
     Durable,
     /// Deploying Flask with pandas against pip, and a one-line change; downloads packages, so runs only if named
     Deploy,
@@ -176,6 +177,8 @@ pub enum Question {
     Burst,
     /// Idle CPU and durable calls while 100,000 delayed calls wait, and how late calls start; runs only if named
     Delayed,
+    /// Forty ordering keys with a rate among 10,000 that are used once, across a failover; runs only if named
+    KeyRate,
 }
 
 impl Question {
@@ -302,6 +305,7 @@ impl Question {
             Question::Growth => growth::measure(bench).await,
             Question::Retries => retries::measure(bench).await,
             Question::Delayed => delayed::measure(bench).await,
+            Question::KeyRate => key_rate::measure(bench).await,
             Question::AfterWrite => after_write::measure(bench).await,
             Question::Soak => soak::measure(bench, options).await,
         }
