@@ -7,6 +7,7 @@
 //! | [`invocations`] | blocking calls and accepted work |
 //! | [`flows`] | trigger fires and sequences, and their checker |
 //! | [`retries`] | retryable work with repeated idempotency keys, and its checker |
+//! | [`keys`] | ordering keys with a rate, debounced calls, and their checker |
 //! | [`maps`] | maps whose action is replaced, and their checker |
 //! | [`apps`] | requests to an app while it is deployed again, and their checker |
 //! | [`processes`] | rollouts, tasks and workers, and their checker |
@@ -38,6 +39,7 @@ pub mod faults;
 mod findings;
 mod flows;
 pub mod invocations;
+mod keys;
 pub mod latency;
 mod maps;
 mod notifications;
@@ -80,6 +82,7 @@ use faults::{Done, Fault};
 pub use findings::Findings;
 use flows::Flows;
 use invocations::{Counts, Invocations};
+use keys::Keys;
 use maps::Maps;
 use notifications::FailingJobs;
 use processes::Processes;
@@ -112,7 +115,7 @@ pub enum Mix {
     /// Plain actions only, which every feature level has.
     Actions,
     /// Trigger fires and sequences take the place of some of those invocations, and an app gets requests. Random
-    /// faults also get retryable work, maps, operations on state, rollouts, tasks, workers and notifications.
+    /// faults also get retryable work, keys, maps, operations on state, rollouts, tasks, workers and notifications.
     WithFlows,
 }
 
@@ -281,6 +284,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     let processes = (mix == Mix::WithFlows).then(|| Processes::create(&cluster.nodes, HURRY));
     let jobs = (mix == Mix::WithFlows).then(|| FailingJobs::create(&cluster.nodes, HURRY));
     let maps = (mix == Mix::WithFlows).then(|| Maps::create(&cluster.nodes, HURRY));
+    let keys = (mix == Mix::WithFlows).then(|| Keys::create(&cluster.nodes, HURRY));
     let mut effects = Effects::default();
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let (done, lossy_leaders) = thread::scope(|scope| {
@@ -316,6 +320,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
         if let Some(maps) = &maps {
             scope.spawn(move || maps.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(8))));
         }
+        if let Some(keys) = &keys {
+            scope.spawn(move || keys.send(clients, StdRng::seed_from_u64(plan.seed.rotate_left(48))));
+        }
         if let Some(state) = &state {
             for client in 1..=3 {
                 scope.spawn(move || state.use_as_state(clients, StdRng::seed_from_u64(plan.seed ^ (client << 48))));
@@ -333,6 +340,7 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
             lacking.extend(app.iter().flat_map(apps::App::lacking));
             lacking.extend(processes.iter().flat_map(Processes::lacking));
             lacking.extend(maps.as_ref().and_then(Maps::lacking));
+            lacking.extend(keys.as_ref().and_then(Keys::lacking));
             if lacking.is_empty() { Ok(()) } else { Err(lacking.join(", ")) }
         });
         done
@@ -367,6 +375,9 @@ pub fn run_with(plan: &Plan, mix: Mix) -> Report {
     }
     if let Some(maps) = maps {
         wrong.extend(maps.check());
+    }
+    if let Some(keys) = keys {
+        wrong.extend(keys.check());
     }
     if let Some(jobs) = jobs {
         wrong.extend(jobs.check());
