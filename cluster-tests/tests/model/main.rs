@@ -13,6 +13,7 @@
 //! | [`observation`] | Reads the node's state |
 //! | [`checks`] | Compares that with the model |
 //! | [`apps`] | The same for an app's rollouts, tasks and workers |
+//! | [`keys`] | The same for debounced calls and the rates of ordering keys |
 //! | [`maps`] | The same for maps and their versions |
 
 mod apps;
@@ -21,6 +22,7 @@ mod driver;
 mod entities;
 mod execution;
 mod generator;
+mod keys;
 mod maps;
 mod model;
 mod observation;
