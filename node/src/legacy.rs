@@ -67,7 +67,8 @@ impl Steps for Migration {
         }
         let report = self.effects(level).await?.report();
         tracing::warn!(%level, report, "migrating the data to feature level {}", FeatureLevel::OLDEST_SERVED);
-        RollbackCopy::of(&self.data_dir).add_report(&report).map_err(refused)
+        let data_dir = self.data_dir.clone();
+        task::blocking(move || RollbackCopy::of(&data_dir).add_report(&report)).await.map_err(refused)?.map_err(refused)
     }
 
     async fn adapt(&self, level: FeatureLevel, unfinished: Condition) -> Result<bool, MigrationError> {
