@@ -359,13 +359,17 @@ async function run(message, connection) {
     try {
         pending = handler(args);
     } catch (error) {
-        explainMissingLibrary(error);
-        const { cause } = examine(error, wrapper);
-        report(error);
-        // Other activations may be on their way to this container.
-        if (!allowConcurrent) status = 'stopped';
-        await flushOutput();
-        return new Refusal(502, `An error has occurred: ${error}`, error?.stack ? cause : undefined);
+        if (error?.retry !== false && error?.retryAfter === undefined) {
+            explainMissingLibrary(error);
+            const { cause } = examine(error, wrapper);
+            report(error);
+            // Other activations may be on their way to this container.
+            if (!allowConcurrent) status = 'stopped';
+            await flushOutput();
+            return new Refusal(502, `An error has occurred: ${error}`, error?.stack ? cause : undefined);
+        }
+        // The text of that refusal would lose what the error says about retries.
+        pending = Promise.reject(error);
     }
     let result;
     try {
