@@ -85,7 +85,7 @@ impl ResolvedAction {
     }
 
     /// The percentage that this version gets, if it is the candidate of a canary.
-    pub(super) fn canary_weight(&self) -> Option<u8> {
+    pub fn canary_weight(&self) -> Option<u8> {
         match &self.role {
             Role::Candidate(split) => Some(split.weight),
             Role::Current | Role::Stable | Role::Pinned => None,

@@ -45,10 +45,11 @@ impl ResolvedRule {
 
     /// Why a fire may not invoke the action, whatever its payload is.
     fn rejection(&self) -> Option<&str> {
+        let has_weight = |action: &ResolvedAction, weight: u8| action.canary_weight() == Some(weight);
         match self {
-            Self::Single(RuleOutcome::Rejected(text))
-            | Self::Canary { candidate: RuleOutcome::Rejected(text), .. }
-            | Self::Canary { stable: RuleOutcome::Rejected(text), .. } => Some(text),
+            Self::Single(RuleOutcome::Rejected(text)) => Some(text),
+            Self::Canary { action, candidate: RuleOutcome::Rejected(text), .. } if !has_weight(action, 0) => Some(text),
+            Self::Canary { action, stable: RuleOutcome::Rejected(text), .. } if !has_weight(action, 100) => Some(text),
             Self::Single(_) | Self::Canary { .. } => None,
         }
     }
