@@ -187,8 +187,9 @@ fn accepted_work_runs_what_is_there_when_its_turn_comes() {
     let record = |id: &Value| user.record(id.as_str().expect("an id"));
     assert_eq!(record(&slow)["response"]["success"], true);
     let changed = record(&changed);
-    // Arguments are merged when it is accepted.
-    assert_eq!((&changed["version"], &changed["response"]["result"]), (&json!("2.0.0"), &json!({"n": 1})));
+    // It gets the parameters of the version that runs.
+    let expected = json!({"n": 1, "new": true});
+    assert_eq!((&changed["version"], &changed["response"]["result"]), (&json!("2.0.0"), &expected));
     let is_gone = ("application error", "Action could not be found or may have been deleted.");
     let is_package = ("whisk internal error", "Action version is not compatible and cannot be invoked.");
     // A queue rechecks its action once a second, which can be between the deletion and the new package.
@@ -198,6 +199,6 @@ fn accepted_work_runs_what_is_there_when_its_turn_comes() {
         let record = record(&id);
         assert_eq!(record["response"], json!({"result": {"error": text}, "success": false, "status": status}));
         assert_eq!((&record["duration"], &record["annotations"][1]["value"]), (&json!(0), &json!("unknown")));
-        assert_eq!(record["annotations"].as_array().map(Vec::len), Some(2), "{record}");
+        assert_eq!(record["annotations"].as_array().map(Vec::len), Some(3), "{record}");
     }
 }

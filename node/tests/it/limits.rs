@@ -174,8 +174,13 @@ fn stored_limits_beyond_those_of_the_namespace_keep_an_action_from_running() {
         assert_eq!((blocking.status, blocking.json()), (502, json!({ "error": text })));
         let accepted = user.post("actions/a", &json!({}));
         assert_eq!(accepted.status, 202, "{accepted:?}");
-        for id in [blocking.header("x-openwhisk-activation-id"), accepted.header("x-openwhisk-activation-id")] {
-            let record = user.record(&id.expect("an id"));
+        for answer in [blocking, accepted] {
+            let id = answer.header("x-openwhisk-activation-id").expect("an id");
+            let mut record = user.record(&id);
+            if answer.status == 202 {
+                let last = record["annotations"].as_array_mut().unwrap().pop();
+                assert_eq!(last, Some(json!({ "key": "deadLetter", "value": id })));
+            }
             assert_eq!(record["response"]["result"], json!({ "error": text }));
             golden(
                 "activation_beyond_limits",
@@ -192,15 +197,15 @@ fn stored_limits_beyond_those_of_the_namespace_keep_an_action_from_running() {
 }
 
 #[test]
-fn what_fits_into_no_log_entry_is_refused_and_what_must_be_recorded_fits() {
+fn parameters_take_no_room_in_a_log_entry_and_what_must_be_recorded_fits() {
     let user = user("it-entries");
     let entries = |key: &str| json!([{"key": key, "value": "x".repeat(900_000)}]);
     user.put("packages/p", &json!({ "parameters": entries("a") })).ok();
     answering(&user, "p/a", &json!({}), &json!({}));
     user.action("p/a", &json!({ "parameters": entries("b") }));
     let payload = json!({"c": "x".repeat(900_000)});
-    user.post("actions/p/a", &payload).refused(413, crate::large_payloads::UNSTORABLE);
-    // Who waits for the result needs no entry.
+    let accepted = user.post("actions/p/a", &payload).header("x-openwhisk-activation-id").unwrap();
+    assert_eq!(user.record(&accepted)["response"]["success"], true);
     user.post("actions/p/a?blocking=true", &payload).ok();
 
     // Each character of it takes four times as much in the record.

@@ -164,14 +164,15 @@ fn a_failure_stops_all_enclosing_sequences() {
     }
     assert_eq!(user.post("actions/outer?blocking=true", &json!({})).status, 502);
 
-    for (deleted, ran) in [("fails", &["a", "inner"][..]), ("a", &[])] {
+    // An accepted sequence records its missing step, whose dead letter can continue it.
+    for (deleted, steps) in [("fails", [&["a", "inner"][..]; 2]), ("a", [&[][..], &["a"][..]])] {
         user.delete(&format!("actions/{deleted}")).ok();
-        for record in both_ways(&user, "outer", &json!({})) {
+        for (record, steps) in both_ways(&user, "outer", &json!({})).into_iter().zip(steps) {
             let text =
                 format!("Sequence component does not exist. There is no action '/it-sequence-failure/{deleted}'.");
             assert_fails(&record, "application error", &text);
-            assert_eq!(names(&components(&user, &record)), ran);
-            assert_eq!(annotation(&record, "limits").is_null(), ran.is_empty());
+            assert_eq!(names(&components(&user, &record)), steps);
+            assert_eq!(annotation(&record, "limits").is_null(), deleted == "a");
         }
     }
 }
@@ -257,14 +258,14 @@ fn the_largest_results_and_long_logs_pass_through() {
 }
 
 #[test]
-fn an_accepted_step_that_exceeds_a_log_entry_fails_its_sequence() {
+fn the_parameters_of_an_accepted_step_take_no_room_in_its_log_entry() {
     let user = user("it-sequence-oversized");
     script(&user, "echo", json!({}));
-    let parameters = json!([{"key": "large", "value": "p".repeat(900 << 10)}]);
-    user.action("heavy", &json!({"exec": {"kind": "nodejs:20", "code": "echo it"}, "parameters": parameters}));
+    returning(&user, "heavy", json!({"done": true}));
+    user.action("heavy", &json!({"parameters": [{"key": "large", "value": "p".repeat(900 << 10)}]}));
     sequence(&user, "s", &["echo", "heavy"]);
     let answer = user.post("actions/s", &json!({"text": "x".repeat(900 << 10)}));
     let record = user.record(&answer.header("x-openwhisk-activation-id").unwrap());
-    assert_fails(&record, "application error", protocol::messages::STEP_TOO_LARGE);
-    assert_eq!(names(&components(&user, &record)), ["echo"]);
+    assert_eq!(record["response"]["result"], json!({"done": true}));
+    assert_eq!(names(&components(&user, &record)), ["echo", "heavy"]);
 }

@@ -122,7 +122,7 @@ fn a_caller_who_may_not_read_a_credential_cannot_redirect_it() {
 }
 
 #[test]
-fn queued_work_that_repeats_a_parameter_survives_its_change() {
+fn queued_work_sends_no_new_credential_to_an_address_of_its_own() {
     let node = TestNode::start(program(), fixture::small_node());
     let (owner, steps) = (node.api(), fixture::Steps::new());
     let invoker = Api::new(node.address(), &owner.create_key("caller", "invoker"));
@@ -146,8 +146,7 @@ fn queued_work_that_repeats_a_parameter_survives_its_change() {
     put("new");
     put_later(json!({ "host": "db", "password": "p" }));
     steps.release("blocker");
-    let result = result_of(&owner, &repeat);
-    assert_eq!([&result["host"], &result["password"]], ["old", "of old"], "{result}");
+    assert_refused(&result_of(&owner, &repeat));
     assert_refused(&result_of(&owner, &redirect));
     assert_refused(&result_of(&owner, &early));
 }
